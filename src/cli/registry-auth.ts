@@ -33,6 +33,13 @@ export function registryAuthOf(configDir: string, image: string, whenUnknown: 'r
   return Buffer.from(JSON.stringify(readCredentials(configDir, registryOf(image), whenUnknown))).toString('base64url')
 }
 
+/** As `registryAuthOf`, but returns undefined if there are no credentials, so that a stored login can apply. */
+export function findRegistryAuth(configDir: string, image: string): string | undefined {
+  const credentials = readCredentials(configDir, registryOf(image), 'anonymous')
+  const hasSecret = Boolean(credentials['password'] || credentials['identitytoken'])
+  return hasSecret ? Buffer.from(JSON.stringify(credentials)).toString('base64url') : undefined
+}
+
 /** Returns all stored credentials by registry, because a build may need any of them. */
 export function registryConfigOf(configDir: string): string {
   const config = readConfigFile(configDir)

@@ -170,6 +170,8 @@ testRoutes('the HTTP ingress', async () => {
 })
 
 // The previous release does not have these commands.
+testRoutes('pulls', () => run('essaim compose -p shop pull', PRODUCT))
+
 testRoutes('stops', () =>
   run('essaim stack stop shop; essaim stack start shop; essaim stack restart --wait shop web', PRODUCT),
 )

@@ -101,7 +101,7 @@ function toSentService(
 
 const withNewestBases = (build: BuildSpec): BuildSpec => ({ ...build, pull: build.dockerfile !== SHIPPED_DOCKERFILE })
 
-function describeKeptTags({ outdatedTags, splitTags }: TagChoices): readonly string[] {
+function describeKeptTags({ outdatedTags, splitTags, refusedTags }: TagChoices): readonly string[] {
   const advice = 'run "essaim compose pull" first, or add --pull to "stack deploy" or "stack update --redeploy"'
   const warnings: string[] = []
   if (outdatedTags.length > 0)
@@ -109,6 +109,10 @@ function describeKeptTags({ outdatedTags, splitTags }: TagChoices): readonly str
   if (splitTags.length > 0)
     warnings.push(
       `services keep different versions of ${splitTags.join(', ')}; a pull gives all of them the newest one`,
+    )
+  if (refusedTags.length > 0)
+    warnings.push(
+      `the registry refuses to show ${refusedTags.join(', ')}; if the download fails, log in and add --with-registry-auth`,
     )
   return warnings
 }

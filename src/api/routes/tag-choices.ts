@@ -45,6 +45,8 @@ export interface TagChoices {
   readonly outdatedTags: readonly string[]
   /** The tags of which services keep different versions. */
   readonly splitTags: readonly string[]
+  /** The tags whose version a service has yet to download, from a registry that refuses its login. */
+  readonly refusedTags: readonly string[]
   /** See `ReleaseRequest.missed_images`. */
   readonly missedImages: readonly string[]
 }
@@ -71,6 +73,7 @@ export function chooseVersions(uses: readonly TagUse[], stack: StackImages, mode
     failedLookups: choices.filter(({ isPull }) => isPull).flatMap(listFailedLookups),
     outdatedTags: listTags((choice) => listOutdated(choice).length > 0),
     splitTags: listTags(({ chosen }) => chosen.some(({ version }) => !isSameDigest(version, chosen[0]?.version))),
+    refusedTags: listTags(needsLogin),
     missedImages: choices.filter(({ isPull }) => !isPull).flatMap(describeMissed),
   }
 }
@@ -111,6 +114,12 @@ function listFailedLookups({ newest, chosen }: TagChoice): readonly FailedLookup
 function listOutdated({ newest, chosen }: TagChoice): readonly TagUse[] {
   if (newest === undefined) return []
   return chosen.filter(({ version }) => !isSameDigest(version, newest)).map(({ use }) => use)
+}
+
+/** A pull uses the login of its user, and does not store it. */
+function needsLogin({ newest, chosen }: TagChoice): boolean {
+  const isRefused = newest === undefined && chosen.some(({ use }) => use.lookup?.failure?.isRefused === true)
+  return isRefused && chosen.every(({ use, version }) => !isSameDigest(version, use.running))
 }
 
 /** Users expect a deployment to keep the image of a service with data, and of a service whose policy says so. */

@@ -5,6 +5,7 @@ import { exec } from '../compose/exec.ts'
 import { logs } from '../compose/logs.ts'
 import { PROJECT_FLAGS } from '../compose/project.ts'
 import { ps } from '../compose/ps.ts'
+import { pull } from '../compose/pull.ts'
 import { kill, restart, start, stop } from '../compose/stops.ts'
 import { UNSUPPORTED, withCommonAdvice } from '../compose/unsupported.ts'
 import { version } from '../compose/version.ts'
@@ -13,7 +14,7 @@ const compose: GroupSpec = {
   name: 'compose',
   help: "Manage a project's stack with the commands of Docker Compose",
   options: PROJECT_FLAGS,
-  commands: [config, exec, kill, logs, ps, restart, start, stop, version].map(withCommonAdvice),
+  commands: [config, exec, kill, logs, ps, pull, restart, start, stop, version].map(withCommonAdvice),
   unsupported: UNSUPPORTED,
 }
 

@@ -219,14 +219,17 @@ class BuildGraph {
 }
 
 /** Returns the services whose `build` gives an image this name. Those with an inactive profile come last. */
-export function listBuilders(conversion: Conversion, image: string): readonly string[] {
+export function listBuilders(
+  conversion: Pick<Conversion, 'stack' | 'file' | 'services'>,
+  image: string,
+): readonly string[] {
   const all = conversion.file.project.services
   const names = [...new Set([...conversion.services.keys(), ...all.keys()])]
   return names.filter((name) => listImageNames(conversion, name).map(toContextName).includes(toContextName(image)))
 }
 
 /** Without `image`, Compose names an image after the project and the service. */
-function listImageNames({ stack, file }: Conversion, name: string): readonly string[] {
+function listImageNames({ stack, file }: Pick<Conversion, 'stack' | 'file'>, name: string): readonly string[] {
   const { build, image } = file.project.services.get(name) ?? {}
   if (build === undefined) return []
   // A preview has the Dockerfiles of its stack.

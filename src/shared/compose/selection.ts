@@ -34,7 +34,7 @@ export function toClusterName({ project }: ComposeFile, stack: string, name: str
 }
 
 /** Returns the keys of these services, and of all that they need directly or indirectly. */
-function listWithDependencies({ project }: ComposeFile, names: readonly string[]): ReadonlySet<string> {
+export function listWithDependencies({ project }: ComposeFile, names: readonly string[]): ReadonlySet<string> {
   const keys = new Set(names.map(withoutDots))
   // The loop also visits the keys that it adds.
   for (const key of keys) {

@@ -20,8 +20,8 @@ export function checkFailedLookups(draft: Draft, { failedLookups, confirmed }: R
 }
 
 /**
- * Keeps a CI job that has pushed to a tag from passing without a deployment. Call this when the draft has the changes of
- * the services.
+ * Keeps a CI job that has pushed to a tag from passing without a deployment. Call this when the draft has the changes
+ * of the services.
  * @throws failed-precondition `newer-images`
  */
 export function checkMissedImages(draft: Draft, { missedImages }: ReleaseRequest): void {
