@@ -118,6 +118,29 @@ test('an export keeps the meaning of the restart keys, and a change of them repl
   await sh.run('essaim stack rm keys')
 })
 
+test('a user starts the same container again after its restart policy has left it down', async () => {
+  const script =
+    'busybox cat /run/secrets/token >>/runs; busybox httpd -p 80 -h /; until busybox rm /end; do busybox sleep 0.2; done'
+  const services = {
+    never: toService(script, { restart: 'no', ports: ['8090:80'], secrets: ['token'], volumes: ['data:/data'] }),
+    done: toService(script, { restart: 'on-failure', ports: ['8091:80'], secrets: ['token'] }),
+  }
+  await deploy('ended', { services, secrets: { token: { environment: 'TOKEN' } }, volumes: { data: {} } })
+  const replicas = 'ended_never.1 ended_done.1'
+  const commands = [`docker start ${replicas}`, `docker restart ${replicas}`, 'essaim stack start ended never done']
+  for (const [index, command] of commands.entries()) {
+    await sh.run(`touch end; for each in ${replicas}; do docker cp end $each:/; done; docker wait ${replicas}`)
+    if (index > 0) await waitForOutput('docker stack ps ended', /Complete.*Complete/s)
+    await sh.run(`${command}; for each in ${replicas}; do docker exec $each busybox true; done`)
+    for (const port of [8090, 8091])
+      await eventually(`the files after ${command}`, async () => {
+        const runs = await cluster.curl(`http://${m1.address}:${port}/runs`)
+        return runs === 'hush'.repeat(index + 2)
+      })
+  }
+  await sh.run('essaim stack rm ended')
+})
+
 test('a container outlives a crash without a manager, and a power cut, with its files, address and secret', async () => {
   const script = 'echo $$(busybox hostname; busybox hostname -i; cat /run/secrets/token) >>/starts; sleep 1000'
   const app = toService(script, { secrets: ['token'], volumes: ['data:/data'] })

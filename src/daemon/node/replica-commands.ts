@@ -43,12 +43,12 @@ export function createContainerCommands(
 
   /**
    * A prepared or rejected task has a container with the address and the volumes of the task that runs.
-   * @throws conflict `not-a-replica` for such a container, and for that of a task that has ended
+   * @throws conflict `not-a-replica` for such a container, and for that of a task that has been replaced
    */
   async function findStartableReplica(reference: string, signal?: string): Promise<ReplicaCommands | undefined> {
     const { replica, keepsFiles, isRunning } = await findReplica(reference, signal)
     if (replica !== undefined || keepsFiles !== true || isRunning) return replica
-    const reason = 'its task has ended, or waits to replace another one'
+    const reason = 'its task has been replaced, has never run, or waits to replace another one'
     throw conflict('not-a-replica', `cannot start ${reference}: ${reason}; use "essaim stack start STACK SERVICE"`)
   }
 

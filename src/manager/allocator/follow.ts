@@ -183,6 +183,7 @@ export class Follower {
 
   /** Returns true if the task no longer runs: its node reported that, or the node was removed. */
   #isOver(task: Task): boolean {
+    if (task.isRevivable === true) return false
     return isEnded(task) || (isOrphaned(task) && !this.#nodeIds.has(task.nodeId))
   }
 

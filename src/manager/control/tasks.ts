@@ -81,14 +81,20 @@ export function tasksOfContainer(view: ReadView, reference: string): readonly Ta
   if (named !== undefined && (named.id === reference || containerName(named) === reference)) return [named]
   const [, serviceName = '', slot = ''] = SLOT.exec(reference) ?? []
   const [service] = slot === '' ? [] : view.byName('service', serviceName)
-  if (service !== undefined) return [...view.tasks({ serviceId: service.id, slot: Number(slot) })].filter(isAlive)
+  if (service !== undefined) return selectCurrent([...view.tasks({ serviceId: service.id, slot: Number(slot) })])
   const whole = view.get('service', reference) ?? view.byName('service', reference)[0]
-  if (whole !== undefined) return [...view.tasks({ serviceId: whole.id })].filter(isAlive)
+  if (whole !== undefined) return selectCurrent([...view.tasks({ serviceId: whole.id })])
   // `service ps` shows this much of an id. A shorter prefix could be meant as a name.
   const begun = reference.length >= 12 ? view.byIdPrefix('task', reference, 1) : []
   if (begun.length > 0 || !/^[0-9a-f]{1,64}$/.test(reference)) return begun
   // There is no index of container ids, because such requests are rare.
   return [...view.list('task')].filter((task) => task.status?.container?.containerId.startsWith(reference) === true)
+}
+
+/** Returns the tasks that have the containers of replicas. Those that have ended count only if there is no other. */
+function selectCurrent(tasks: readonly Task[]): readonly Task[] {
+  const alive = tasks.filter(isAlive)
+  return alive.length > 0 ? alive : tasks.filter(({ isRevivable }) => isRevivable)
 }
 
 function isAlive(task: Task): boolean {

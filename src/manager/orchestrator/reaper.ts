@@ -6,6 +6,7 @@ import { DEFAULT_HISTORY_LIMIT } from '../../shared/base/cluster-defaults.ts'
 import { NodeState, TaskState, type Node, type Service, type Task } from '../../../proto/gen/objects.ts'
 import type { Change, LeaderLoop, ReadView } from '../store/index.ts'
 import { countKeptTasks, historyLimit } from '../task-rules/history-limit.ts'
+import { findRevivable } from '../task-rules/revival.ts'
 import { createKeyedLoop, type KeyedDecision } from './keyed-loop.ts'
 import type { LoopComponents } from './service-loop.ts'
 import { nodeTasks, slotTasks } from './slot-tasks.ts'
@@ -50,7 +51,7 @@ export function orphan(task: Task, nowMs: number): StoreStep {
 /**
  * Returns the steps that remove the oldest ended tasks of a slot beyond the limit. Running tasks count towards the
  * limit. Below 0, all tasks are kept. The last task is always kept, because it shows whether the slot is done. Tasks
- * that may still run on an unreachable node are kept too.
+ * that may still run on an unreachable node, or be revived, are kept too.
  */
 export function decideHistory(
   tasks: readonly Task[],
@@ -59,13 +60,23 @@ export function decideHistory(
 ): readonly StoreStep[] {
   if (limit < 0 || tasks.length <= limit) return []
   const oldestFirst = [...tasks].sort(newestFirst).reverse()
+  const revivable = findRevivable(tasks)
   const ended = oldestFirst
     .slice(0, -1)
+    .filter((task) => task !== revivable)
     .filter((task) => isDead(task) || (isUnplaced(task) && task.desiredState > TaskState.COMPLETE))
   return ended
     .filter((task) => task.desiredState > TaskState.COMPLETE && !mayStillReport(task, nodeOf(task)))
     .slice(0, tasks.length - limit)
     .map((task): StoreStep => ({ type: 'remove', taskId: task.id }))
+}
+
+/** Returns the steps for the tasks of a slot that can no longer be revived, because they have got a successor. */
+function decideRetirements(tasks: readonly Task[]): readonly StoreStep[] {
+  const current = findRevivable(tasks)
+  return tasks
+    .filter((task) => task.isRevivable === true && task !== current)
+    .map(({ id }): StoreStep => ({ type: 'retire', taskId: id }))
 }
 
 export function createTaskReaper(components: LoopComponents): LeaderLoop {
@@ -82,9 +93,8 @@ export function createTaskReaper(components: LoopComponents): LeaderLoop {
       const steps = decideTask(task, service, view.get('node', task.nodeId), nowMs)
       if (steps.length > 0 || service === undefined) return { steps }
       const slot = task.slot > 0 ? slotTasks(view, service.id, task.slot) : nodeTasks(view, service.id, task.nodeId)
-      return {
-        steps: decideHistory(slot, countKeptTasks(view, service), ({ nodeId }) => view.get('node', nodeId)),
-      }
+      const removals = decideHistory(slot, countKeptTasks(view, service), ({ nodeId }) => view.get('node', nodeId))
+      return { steps: [...decideRetirements(slot), ...removals] }
     },
   })
 }

@@ -50,6 +50,7 @@ import {
   isBlockedByNode,
 } from '../task-rules/task-life.ts'
 import { countKills, findPredecessor } from '../task-rules/predecessor.ts'
+import { findRevivable } from '../task-rules/revival.ts'
 import { canHalt } from '../task-rules/stops.ts'
 import { isStoppedTask } from '../../shared/service-spec/stops.ts'
 
@@ -270,7 +271,9 @@ function decideEmpty({ tasks, isDirty, job }: SlotInput, { held }: Classes, step
   // A supervised task that a drain has stopped keeps its slot, because `restart: "no"` forbids a second run.
   const keepsSlot = ({ draining, drainTo, supervision }: Task): boolean =>
     !draining || (supervision !== undefined && drainTo === TaskState.SHUTDOWN)
-  const last = tasks.filter((task) => task.desiredState < TaskState.REMOVE && keepsSlot(task)).sort(newestFirst)[0]
+  const [newest] = tasks.filter((task) => task.desiredState < TaskState.REMOVE && keepsSlot(task)).sort(newestFirst)
+  // After a rollback, the newest task may be one that has never taken over.
+  const last = findRevivable(tasks) ?? newest
   const ended = last !== undefined && !shouldRestart(last, tasks, job)
   return { ...UNCHANGED, steps, occupied: ended, outdated: ended && isDirty(last) }
 }

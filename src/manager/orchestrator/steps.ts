@@ -41,6 +41,8 @@ export type StoreStep =
       readonly cause?: TaskCause
       readonly nowMs: number
     }
+  /** Gives up the container and the addresses of a revivable task. */
+  | { readonly type: 'retire'; readonly taskId: string }
   | { readonly type: 'remove'; readonly taskId: string }
   /** Updates the service: its update status, or its spec in a rollback. */
   | { readonly type: 'service'; readonly service: Service }
@@ -101,6 +103,9 @@ const EXECUTORS: Executors = {
         appliedAtMs: nowMs,
       },
     }))
+  },
+  retire(view, { taskId }) {
+    changeTask(view, taskId, (task) => ({ ...task, isRevivable: undefined }))
   },
   remove(view, { taskId }) {
     if (view.get('task', taskId) !== undefined) view.remove('task', taskId)

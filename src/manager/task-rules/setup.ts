@@ -14,6 +14,7 @@ import {
   type Task,
 } from '../../../proto/gen/objects.ts'
 import { wantsRoutes } from '../../shared/http-routes/index.ts'
+import { countRevivals } from '../../shared/service-spec/process.ts'
 import { containerOf, isBeingReleased } from '../service-state.ts'
 import type { ReadView } from '../store/index.ts'
 import { runsDatabase } from '../volumes/index.ts'
@@ -44,7 +45,8 @@ function isWatching(release: Release | undefined): boolean {
 export function hasFinishedLate(view: ReadView, service: Service): boolean {
   const releaseId = service.setup?.releaseId
   const tasks = [...view.tasks({ serviceId: service.id })]
-  const wasStartedByHand = tasks.some(({ runsAgain }) => runsAgain) && !isBeingReleased(view, service)
+  const hasRunAgain = tasks.some(({ runsAgain, status }) => runsAgain === true || countRevivals(status) > 0)
+  const wasStartedByHand = hasRunAgain && !isBeingReleased(view, service)
   const isUnwatched = releaseId === undefined ? wasStartedByHand : !isWatching(view.get('release', releaseId))
   if (!isUnwatched) return false
   const slots = Map.groupBy(tasks, ({ slot }) => slot)
@@ -89,4 +91,9 @@ export function withNextSetup(view: ReadView, before: Service, next: Service): S
   const [old, changed] = [before, next].map(({ spec }) => spec?.task && { ...spec.task, placement: undefined })
   const isSame = isSameTask(old, changed) && isDeepStrictEqual(before.spec?.mode, next.spec?.mode)
   return isSame ? next : { ...next, setup: { isDone: false } }
+}
+
+/** Returns the service as it must be stored when a user starts it. No task of a service that is done can run. */
+export function withUnfinishedSetup(service: Service): Service {
+  return { ...service, setup: service.setup && { ...service.setup, isDone: false } }
 }

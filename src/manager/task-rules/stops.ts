@@ -9,6 +9,8 @@ import {
 } from '../../../proto/gen/objects.ts'
 import { findStopOrder, isStoppedTask, toSlotKey, staysStopped } from '../../shared/service-spec/stops.ts'
 import type { ReadView, WriteView } from '../store/index.ts'
+import { maybeRevive } from './revival.ts'
+import { withUnfinishedSetup } from './setup.ts'
 import { isDead, mayRun, shouldRun, stateOf, predatesReplicas } from './task-life.ts'
 
 /** Returns true if the node can stop the task's process and keep the task. */
@@ -64,6 +66,12 @@ export function recordLocalOrder(view: WriteView, taskId: string, order: LocalOr
   const service = task && view.get('service', task.serviceId)
   if (task?.supervision === undefined || service === undefined || order.number <= (task.recordedOrder ?? 0)) return
   const acknowledged = { ...task, recordedOrder: order.number }
+  // The node of a task that has ended hears of no `stack stop`, so its start may be the older command.
+  const mayRevive = !order.isStop && isDead(task) && findStopOrder(service, toSlotKey(task)) === undefined
+  if (mayRevive && maybeRevive(view, acknowledged)) {
+    if (service.setup?.isDone === true) view.update('service', withUnfinishedSetup(service))
+    return
+  }
   if (!isValid(order, task, service)) {
     view.update('task', acknowledged)
     return

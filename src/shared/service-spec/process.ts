@@ -35,13 +35,23 @@ export function findRestartCondition(task: Supervised): RestartCondition {
   return supervision.condition ?? (isServer(task) ? RestartCondition.ANY : RestartCondition.ON_FAILURE)
 }
 
+/** Returns how often a user has started the task after its end. */
+export const countRevivals = (status: TaskStatus | undefined): number => status?.process?.revivals ?? 0
+
+/** Returns true if the task has ended because its restart policy allows no further run. */
+export function isFinal(status: TaskStatus | undefined): boolean {
+  return status?.process?.phase === ProcessPhase.FINAL && status.state > TaskState.RUNNING
+}
+
 /**
  * Orders two statuses of one task. The state of a supervised task can go back, so its revision decides. A task that has
- * ended never comes back.
+ * ended comes back only if the leader revives it.
  *
  * @returns a positive number if `left` is the later one, a negative number if `right` is, and otherwise 0
  */
 export function compareStatuses(left: TaskStatus, right: TaskStatus): number {
+  const byRevivals = countRevivals(left) - countRevivals(right)
+  if (byRevivals !== 0) return byRevivals
   const byState = left.state - right.state
   if (left.state > TaskState.RUNNING || right.state > TaskState.RUNNING) return byState
   const byRevision = (left.process?.revision ?? 0) - (right.process?.revision ?? 0)

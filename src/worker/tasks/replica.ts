@@ -10,7 +10,7 @@ import { endsWithin, type Clock } from '../../shared/base/clock.ts'
 import { conflict, EssaimError, unavailable } from '../../shared/base/errors.ts'
 import { whenSettled } from '../../shared/base/lifecycle.ts'
 import { Waiters } from '../../shared/base/waiters.ts'
-import { hasProcess } from '../../shared/service-spec/process.ts'
+import { countRevivals, hasProcess, isFinal } from '../../shared/service-spec/process.ts'
 import { containerName } from '../../shared/service-spec/templates.ts'
 import { stopGraceMs } from '../executor/container-request.ts'
 
@@ -40,8 +40,10 @@ export interface ReplicaComponents {
   task(): Task
   status(): TaskStatus
   hasManager(): boolean
-  /** Puts the order into the task's status immediately. Resolves when that is on the disk. */
-  publish(order: LocalOrder): Promise<void>
+  /** Resolves with true if the process has ended by itself, and no restart is planned so far. */
+  hasExited(): Promise<boolean>
+  /** Puts the order into the task's status immediately, or withdraws it. Resolves when that is on the disk. */
+  publish(order: LocalOrder | undefined): Promise<void>
   /** Tells the runner that `isStopped` may have changed. */
   reconsider(): void
 }
@@ -71,6 +73,12 @@ export class Replica implements ReplicaCommands {
     const { supervision, desiredState, stop } = this.#components.task()
     if (supervision === undefined || this.#components.status().state > TaskState.RUNNING) return false
     return desiredState === TaskState.RUNNING || (desiredState === TaskState.READY && stop !== undefined)
+  }
+
+  /** True if the task has ended under its restart policy, and no successor is known. */
+  get isRevivable(): boolean {
+    const { isRevivable, desiredState } = this.#components.task()
+    return isFinal(this.#components.status()) && (isRevivable === true || desiredState === TaskState.RUNNING)
   }
 
   /** True if the task must have no process, but keep its container. */
@@ -110,6 +118,7 @@ export class Replica implements ReplicaCommands {
   }
 
   async stop(stopProcess: () => Promise<void>): Promise<void> {
+    if (this.isRevivable) return stopProcess()
     const stopping = this.#track(stopProcess)
     // A stopped replica needs the order too, because it may only be waiting for a restart or a reboot.
     const stored = this.#order(true)
@@ -126,6 +135,8 @@ export class Replica implements ReplicaCommands {
   }
 
   async start(): Promise<void> {
+    await this.#untilExitHandled()
+    if (isFinal(this.#components.status())) return this.#revive()
     if (!this.#isStoppedByOrder)
       throw new EssaimError({ class: 'not-modified', code: 'already-running', message: 'container already started' })
     await this.#untilHalted()
@@ -138,7 +149,8 @@ export class Replica implements ReplicaCommands {
   }
 
   async restart(stopProcess: () => Promise<void>): Promise<void> {
-    if (this.#isStoppedByOrder) return this.start()
+    await this.#untilExitHandled()
+    if (this.#isStoppedByOrder || isFinal(this.#components.status())) return this.start()
     // If this fails, the runner stops the process with the service's own settings.
     void this.#track(stopProcess)
     this.#restarts += 1
@@ -157,6 +169,39 @@ export class Replica implements ReplicaCommands {
     const { clock, task } = this.#components
     this.#signalledUntilMs = clock.monotonicMs() + Math.max(stopGraceMs(task()), MIN_SIGNAL_MS)
     await sendSignal()
+  }
+
+  /** After `docker wait`, a client knows of an exit before the supervisor has applied the restart policy to it. */
+  async #untilExitHandled(): Promise<void> {
+    const { status } = this.#components
+    const { process: before } = status()
+    if (!(await this.#components.hasExited())) return
+    const isHandled = (): boolean =>
+      !this.acceptsCommands || this.isStopped || status().process?.exits[0]?.number !== before?.exits[0]?.number
+    await this.#until(isHandled, START_TIMEOUT_MS)
+  }
+
+  /** Only the leader can revive a task, because its end has freed its reservations, and taken its secrets away. */
+  async #revive(): Promise<void> {
+    const { status } = this.#components
+    const ended = status()
+    const needsManager = (): Error =>
+      unavailable('replica-start-waits', `cannot start ${this.#name}: it has ended, and its node reaches no manager`)
+    if (!this.#components.hasManager()) throw needsManager()
+    void whenSettled(this.#order(false))
+    if (!(await this.#untilRecorded())) {
+      await this.#components.publish(undefined)
+      throw needsManager()
+    }
+    if (countRevivals(status()) === countRevivals(ended)) {
+      const reason = 'its service is stopped or has changed, or this node no longer has its data or room for it'
+      throw conflict(
+        'replica-not-started',
+        `cannot start ${this.#name}: ${reason}; use "essaim stack start STACK SERVICE"`,
+      )
+    }
+    await this.#until(() => !this.#isStoppedByOrder, START_TIMEOUT_MS)
+    await this.#untilStarted(ended)
   }
 
   get #name(): string {

@@ -15,7 +15,7 @@ import { untilAborted } from '../../shared/base/lifecycle.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import { isHeldBack } from '../../shared/service-spec/databases.ts'
 import { Replica, type ReplicaCommands } from './replica.ts'
-import { compareStatuses } from '../../shared/service-spec/process.ts'
+import { compareStatuses, countRevivals } from '../../shared/service-spec/process.ts'
 import type { TaskController, ContainerRuns } from '../executor/contract.ts'
 import type { FaultGuard } from './node-faults.ts'
 import {
@@ -98,6 +98,7 @@ export class TaskRunner {
       task: () => this.#task,
       status: () => this.#status,
       hasManager: () => components.hasManager(),
+      hasExited: async () => (await this.#controller.runs?.read(this.#closed.signal))?.state === 'exited',
       reconsider: () => this.#reconsider(),
       publish: (localOrder) => {
         this.#publish({ ...this.#status, localOrder, process: this.#status.process ?? ProcessStatus.create() })
@@ -121,7 +122,7 @@ export class TaskRunner {
 
   /** Undefined unless the task can be stopped and started now. */
   get replica(): ReplicaCommands | undefined {
-    return this.#replica.acceptsCommands ? this.#replica : undefined
+    return this.#replica.acceptsCommands || this.#replica.isRevivable ? this.#replica : undefined
   }
 
   start(): void {
@@ -133,6 +134,7 @@ export class TaskRunner {
   update(task: Task): void {
     const becomesSupervised = this.#task.supervision === undefined && task.supervision !== undefined
     this.#task = task
+    if (countRevivals(task.status) > countRevivals(this.#status)) this.#status = newest(task.status, this.#status)
     // A cluster that is restored from a backup must not get the order a second time.
     const isOrderRecorded = this.#status.localOrder !== undefined && this.#replica.pendingOrder === undefined
     if (isOrderRecorded) this.#publish({ ...this.#status, localOrder: undefined })
@@ -154,6 +156,8 @@ export class TaskRunner {
   }
 
   get #mustHalt(): boolean {
+    // The start may arrive together with the revival. The last exit must count as a stop even then.
+    if (this.#status.state === TaskState.READY && this.#status.process?.phase === ProcessPhase.REVIVED) return true
     return this.#replica.isStopped && this.#haltedId !== (this.#task.stop?.id ?? '')
   }
 

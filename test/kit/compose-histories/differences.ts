@@ -96,10 +96,6 @@ export const INTENDED: Readonly<Record<string, (situation: Situation) => boolean
     fact === 'new hostname' && essaim === 'false' && server !== undefined && hasData(server),
   'A service without data is looked up': ({ fact, server, essaim }) =>
     fact === 'name is its address' && essaim === 'false' && server !== undefined && !hasData(server),
-  'A server with `restart: "no"` has exited, and a user starts it': (situation) =>
-    situation.server?.restart === 'no' &&
-    ['crash', 'reboot'].includes(situation.step.kind) &&
-    (situation.fact === 'new hostname' || isLostFrom(situation, LAYER_PATH, SCRATCH_PATH)),
   'A service has changed': (situation) =>
     situation.step.kind === 'edit' && situation.restarted.compose && isLostFrom(situation, SCRATCH_PATH),
   'The project is removed': (situation) =>

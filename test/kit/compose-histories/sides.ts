@@ -183,7 +183,7 @@ export class EssaimSide implements Side {
       if (restart !== 'no' || !servers.includes(name)) continue
       const service = `${project.name}_${name}`
       await this.#waitUntilIdle(service, 'failed')
-      await essaim(this.#manager, 'stack', 'start', project.name, name)
+      await this.#manager.docker('start', `${service}.1`)
     }
   }
 

@@ -37,7 +37,7 @@ import { containerName } from '../../../shared/service-spec/templates.ts'
 import { hostnamesOf } from '../../hostnames.ts'
 import { describeSlotAddresses, withHostname } from '../../identity/index.ts'
 import { imagesOfMount } from '../../../shared/service-spec/mounts.ts'
-import { hasProcess } from '../../../shared/service-spec/process.ts'
+import { countRevivals, hasProcess } from '../../../shared/service-spec/process.ts'
 import { ESTIMATE_MARGIN, findEstimate } from '../../placement/index.ts'
 import { effectiveMode, isOfPreview } from '../../service-state.ts'
 import type { ReadView } from '../../store/contract.ts'
@@ -98,6 +98,8 @@ export function concernsAgent(before: Task, after: Task): boolean {
     before.addressesWithheld !== after.addressesWithheld ||
     before.stop?.id !== after.stop?.id ||
     before.recordedOrder !== after.recordedOrder ||
+    before.isRevivable !== after.isRevivable ||
+    countRevivals(before.status) !== countRevivals(after.status) ||
     before.isMoveCandidate !== after.isMoveCandidate ||
     before.needsConfirmation !== after.needsConfirmation ||
     !isDeepStrictEqual(before.supervision, after.supervision) ||

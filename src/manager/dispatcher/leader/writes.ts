@@ -5,12 +5,14 @@ import {
   NodeDescription,
   NodeState,
   TaskState,
+  type Task,
   type TaskStatus,
   type NodeCondition,
   type ProcessStatus,
 } from '../../../../proto/gen/objects.ts'
-import { compareStatuses } from '../../../shared/service-spec/process.ts'
+import { compareStatuses, isFinal } from '../../../shared/service-spec/process.ts'
 import { recordLocalOrder } from '../../task-rules/stops.ts'
+import { isDead, shouldRun } from '../../task-rules/task-life.ts'
 import type { WriteView } from '../../store/contract.ts'
 import { hasFinishedLate, mayFinish, provesServer } from '../../task-rules/setup.ts'
 
@@ -32,7 +34,16 @@ export function writeStatus(view: WriteView, nodeId: string, update: TaskStatusU
   const task = view.get('task', update.taskId)
   if (task === undefined || status === undefined) return 'task-gone'
   if (task.nodeId !== nodeId) return 'not-its-task'
-  const current = task.status
+  // Only the leader revives a task.
+  if (isDead(task) && status.state <= TaskState.RUNNING && status.process !== undefined) return 'no-news'
+  const { localOrder, ...observed } = status
+  const verdict = mergeStatus(view, task, observed, nowMs)
+  if (verdict === 'written' && localOrder !== undefined) recordLocalOrder(view, task.id, localOrder)
+  return verdict
+}
+
+function mergeStatus(view: WriteView, task: Task, status: TaskStatus, nowMs: number): StatusVerdict {
+  const { nodeId, status: current } = task
   // A node that has lost its database no longer knows them.
   const links = status.links ?? current?.links
   const isStale = current !== undefined && compareStatuses(status, current) < 0
@@ -54,12 +65,13 @@ export function writeStatus(view: WriteView, nodeId: string, update: TaskStatusU
     return 'written'
   }
   const isFinishedSetup = status.state === TaskState.COMPLETE && mayFinish(view, service)
+  const isRevivable = isFinal(status) && !isDead(task) && shouldRun(task)
   view.update('task', {
     ...task,
     ...(isFinishedSetup && { isFinishedSetup }),
+    ...(isRevivable && { isRevivable }),
     status: { ...status, ...(links && { links }), ...(process && { process }), appliedBy: nodeId, appliedAtMs: nowMs },
   })
-  if (status.localOrder !== undefined) recordLocalOrder(view, task.id, status.localOrder)
   if (isFinishedSetup && service && hasFinishedLate(view, service))
     view.update('service', { ...service, setup: { isDone: true } })
   return 'written'
@@ -86,7 +98,6 @@ function isNewStatus(current: TaskStatus, reported: TaskStatus): boolean {
     (reported.process?.restarts ?? 0) !== (current.process?.restarts ?? 0) ||
     reported.message !== current.message ||
     reported.confirmedStopId !== current.confirmedStopId ||
-    reported.localOrder?.number !== current.localOrder?.number ||
     reported.error !== current.error ||
     reported.container?.containerId !== current.container?.containerId ||
     reported.container?.pid !== current.container?.pid ||

@@ -5,6 +5,8 @@ import type { Logger } from '../../../shared/base/logger.ts'
 import { RoundLoop, type Cleanup } from '../../round-loop.ts'
 import type { Change, Store, WriteView } from '../../store/index.ts'
 import { stackOf } from '../../../shared/base/stack-labels.ts'
+import { maybeRevive } from '../../task-rules/revival.ts'
+import { withUnfinishedSetup } from '../../task-rules/setup.ts'
 import { pruneStop } from '../../task-rules/stops.ts'
 import { stackOfSpec } from '../releases/model/records.ts'
 import { isStopping, listAwaitedDependencies, listAwaitedDependents, listEndedTasks } from './state.ts'
@@ -72,12 +74,18 @@ function advance(view: WriteView, id: string): void {
   }
 }
 
-/** Ends the stop. A replica that had ended by itself gets a new task, whatever its restart policy says. */
+/** Ends the stop. A replica that had ended by itself runs again, whatever its restart policy says. */
 function start(view: WriteView, service: Service): void {
   const ended = listEndedTasks(view, service)
-  for (const task of ended.slice(0, TASKS_PER_ROUND)) view.update('task', { ...task, runsAgain: true })
-  if (ended.length > TASKS_PER_ROUND) return
+  for (const task of ended.slice(0, TASKS_PER_ROUND)) {
+    const isRevived = maybeRevive(view, task)
+    if (!isRevived) view.update('task', { ...task, runsAgain: true })
+  }
+  if (ended.length > TASKS_PER_ROUND) {
+    view.update('service', withUnfinishedSetup(service))
+    return
+  }
   const slots = service.stop?.start?.exceptSlots ?? []
   const stop = slots.length > 0 ? ServiceStop.create({ order: {}, slots, specVersion: service.specVersion }) : undefined
-  view.update('service', { ...service, stop, setup: service.setup && { ...service.setup, isDone: false } })
+  view.update('service', { ...withUnfinishedSetup(service), stop })
 }

@@ -11,6 +11,7 @@ import { listServices } from '../../stack-index.ts'
 import type { ReadView } from '../../store/index.ts'
 import { eligibility } from '../../task-rules/eligibility.ts'
 import { shouldRestart } from '../../task-rules/restart.ts'
+import { findRevivable } from '../../task-rules/revival.ts'
 import { listStoppingTasks } from '../../task-rules/stops.ts'
 import { isDead, isLost, mayRun, newestFirst, shouldRun, stateOf } from '../../task-rules/task-life.ts'
 import { formatLostNode } from '../releases/model/observe.ts'
@@ -30,11 +31,14 @@ interface Replica {
 function listReplicas(view: ReadView, service: Service): readonly Replica[] {
   if (service.jobStatus !== undefined) return []
   const isGlobal = effectiveMode(service)?.$case === 'global'
-  const hasSlot = ({ desiredState, nodeId }: Task): boolean =>
-    isGlobal ? eligibility(service, view.get('node', nodeId)) === 'takes' : desiredState !== TaskState.REMOVE
+  const hasSlot = (task: Task): boolean => {
+    if (!isGlobal) return task.desiredState !== TaskState.REMOVE
+    const fate = eligibility(service, view.get('node', task.nodeId))
+    return fate === 'takes' || (fate === 'keeps' && (task.isRevivable === true || mayRun(task)))
+  }
   const tasks = [...view.tasks({ serviceId: service.id })].filter(hasSlot).sort(newestFirst)
   return [...Map.groupBy(tasks, toSlotKey).values()].flatMap((slot) => {
-    const task = slot.find(shouldRun) ?? slot[0]
+    const task = slot.find(shouldRun) ?? findRevivable(slot) ?? slot[0]
     if (task === undefined) return []
     const previous = slot[slot.indexOf(task) + 1]
     const isRetry = previous?.specVersion === task.specVersion && stateOf(task) < TaskState.READY

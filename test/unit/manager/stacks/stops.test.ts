@@ -2,8 +2,9 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ControlService } from '../../../../proto/gen/control.ts'
-import { NodeAvailability, ProcessPhase } from '../../../../proto/gen/objects.ts'
+import { NodeAvailability, ProcessPhase, TaskState, type TaskStatus } from '../../../../proto/gen/objects.ts'
 import { StackActionRequest } from '../../../../proto/gen/stops.ts'
+import { writeStatus } from '../../../../src/manager/dispatcher/leader/writes.ts'
 import { withContainer } from '../../../../src/manager/stacks/releases/model/specs.ts'
 import { describeStack } from '../../../../src/manager/stacks/stops/state.ts'
 import type { StackAction } from '../../../../src/shared/api-types/stops.ts'
@@ -89,7 +90,63 @@ test('a server with restart: "no" starts again after a stop and a drain, and aft
   await scene.run(3_000)
   assert.deepEqual(scene.running('shop_web'), [])
   await act(scene, 'start')
-  assert.equal(scene.running('shop_web').length, 1)
+  assert.equal(findReplica(scene, 'shop_web').taskId, taskId)
+})
+
+const NEVER_RESTARTS: ServiceSketch = { lacksPolicy: true, keys: { neverRestarts: true }, port: 80 }
+
+/** Lets the first replica of shop_web fail, and returns it. */
+async function endReplica(scene: ReleaseScene) {
+  const replica = findReplica(scene, 'shop_web')
+  replica.worker.containers.exit(replica.taskId, { exitCode: 1, error: '' })
+  await scene.run(3_000)
+  assert(!replica.worker.containers.isRunning(replica.taskId))
+  return replica
+}
+
+test('docker start and restart run the container of a replica that has ended, also on a paused node', async () => {
+  for (const replicas of [1, 'global'] as const) {
+    const scene = await deploy(shop({ ...NEVER_RESTARTS, replicas }))
+    const before = listTaskIds(scene)
+    const { worker, taskId, commands, start } = await endReplica(scene)
+    await scene.cluster.respecify(worker.nodeId, { availability: NodeAvailability.PAUSE })
+    assert(await scene.cluster.drive(commands().restart(() => Promise.resolve())))
+    assert.deepEqual(listTaskIds(scene), before)
+    // This start arrives before the node has noticed the exit.
+    worker.containers.exit(taskId, { exitCode: 0, error: '' })
+    assert(await start())
+    await scene.run(3_000)
+    assert.deepEqual(listTaskIds(scene), before)
+    await endReplica(scene)
+    await act(scene, 'start')
+    assert.deepEqual(listTaskIds(scene), before)
+  }
+})
+
+test('docker start revives no replica of a stopped service or a drained node, and stack start replaces it', async () => {
+  const scene = await deploy(shop(NEVER_RESTARTS))
+  const { worker, taskId, start } = await endReplica(scene)
+  await act(scene, 'stop')
+  assert(!(await start()))
+  await act(scene, 'start')
+  assert.equal((await endReplica(scene)).taskId, taskId)
+  await scene.cluster.respecify(worker.nodeId, { availability: NodeAvailability.DRAIN })
+  assert(!(await start()))
+  await act(scene, 'start')
+  assert.notEqual(findReplica(scene, 'shop_web').taskId, taskId)
+  assert.equal(worker.worker!.replica(taskId), undefined)
+})
+
+test('a worker cannot revive a task, and its late report of the end does not undo a revival', async () => {
+  const scene = await deploy(shop(NEVER_RESTARTS))
+  const { worker, taskId, start } = await endReplica(scene)
+  const ended = scene.view.get('task', taskId)!.status!
+  const assertIgnored = (status: TaskStatus) =>
+    scene.write((view) => assert.equal(writeStatus(view, worker.nodeId, { taskId, status }, 0), 'no-news'))
+  await assertIgnored({ ...ended, state: TaskState.RUNNING, process: { ...ended.process!, revivals: 1 } })
+  assert(await start())
+  await assertIgnored(ended)
+  assert(worker.containers.isRunning(taskId))
 })
 
 test("a service with Swarm's meaning stays stopped too, and starts in a new task", async () => {
