@@ -5,7 +5,7 @@ import type { Logger } from '../../../shared/base/logger.ts'
 import { RoundLoop, type Cleanup } from '../../round-loop.ts'
 import type { Change, Store, WriteView } from '../../store/index.ts'
 import { stackOf } from '../../../shared/base/stack-labels.ts'
-import { maybeRevive } from '../../task-rules/revival.ts'
+import { runAgain } from '../../task-rules/revival.ts'
 import { withUnfinishedSetup } from '../../task-rules/setup.ts'
 import { pruneStop } from '../../task-rules/stops.ts'
 import { stackOfSpec } from '../releases/model/records.ts'
@@ -77,10 +77,7 @@ function advance(view: WriteView, id: string): void {
 /** Ends the stop. A replica that had ended by itself runs again, whatever its restart policy says. */
 function start(view: WriteView, service: Service): void {
   const ended = listEndedTasks(view, service)
-  for (const task of ended.slice(0, TASKS_PER_ROUND)) {
-    const isRevived = maybeRevive(view, task)
-    if (!isRevived) view.update('task', { ...task, runsAgain: true })
-  }
+  for (const task of ended.slice(0, TASKS_PER_ROUND)) runAgain(view, task)
   if (ended.length > TASKS_PER_ROUND) {
     view.update('service', withUnfinishedSetup(service))
     return

@@ -409,3 +409,11 @@ test("docker stop holds for a service of Docker's client, even if its first rele
   await scene.run(10_000)
   assert.deepEqual(scene.running('shop_db'), [])
 })
+
+test('a deployment of an unchanged file starts the container of a server that has ended', async () => {
+  const scene = await deploy(shop(NEVER_RESTARTS))
+  const { taskId } = await endReplica(scene)
+  assert.equal((await scene.deploy(shop(NEVER_RESTARTS))).State, 'complete')
+  assert.equal(findReplica(scene, 'shop_web').taskId, taskId)
+})
+

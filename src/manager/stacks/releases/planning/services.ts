@@ -10,6 +10,7 @@ import { naming } from '../../../../shared/base/errors.ts'
 import { planBuilds, provenImages, withImages } from '../../images/index.ts'
 import { hasRoutes } from '../../../http-services.ts'
 import { isSameEndpoint, isSameService, isSameTask } from '../../../task-rules/same-spec.ts'
+import { listEndedServers } from '../../../task-rules/revival.ts'
 import { isSetup } from '../../../task-rules/setup.ts'
 import { isPaused, isStartFirst } from '../../../task-rules/update-status.ts'
 import { containerOf } from '../../../service-state.ts'
@@ -282,6 +283,7 @@ function findImpact(view: ReadView, current: Service, next: Service): TaskImpact
   if (needsNewTasks || joinsIngress) return replacing('replaces its tasks')
   if (isPaused(current) || observe(view, current).outdated > 0) return replacing('continues its unfinished update')
   if (current.stop !== undefined) return starting('starts its stopped tasks')
+  if (listEndedServers(view, next).length > 0) return starting('starts its tasks that have ended')
   if (!isSameTask(before, desired)) return starting('moves the tasks that no longer fit their nodes')
 
   const addedReplicas = countReplicas(next) - countReplicas(current)

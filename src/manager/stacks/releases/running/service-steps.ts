@@ -17,6 +17,7 @@ import { awaitPoints } from './point-steps.ts'
 import { startWhenReady, phaseOf } from './readiness.ts'
 import { hasEnded } from '../model/records.ts'
 import { findStepWithoutTasks } from '../verifying/route-reports.ts'
+import { listEndedServers, runAgain } from '../../../task-rules/revival.ts'
 import type { Run } from '../run.ts'
 import { allowFinish, maybeMarkDone } from '../model/setup-steps.ts'
 import { type StepResult, CONTINUE, failed, WROTE } from '../step-result.ts'
@@ -36,6 +37,8 @@ const UNAWAITED_JOB_MS = 5 * 60_000
  * grace period may be hours.
  */
 const LAST_STOP_MS = 60_000
+/** Keeps a transaction below the store's limit. With more, the release fails, and `stack start` starts the rest. */
+const MAX_STARTED_TASKS = 100
 
 export function advanceJob(run: Run, step: ReleaseStep): StepResult {
   if (step.state === StepState.PENDING) return startWhenReady(run, step, () => write(run, step))
@@ -122,6 +125,11 @@ function findToleratedFailure(
   return verifyStep(run, step, census, 0)
 }
 
+/** As `docker compose up` does. An import or a migration that has ended does not run again. */
+function startEndedServers({ view }: Run, service: Service): void {
+  for (const task of listEndedServers(view, service).slice(0, MAX_STARTED_TASKS)) runAgain(view, task)
+}
+
 /** Creates or updates the service of a step. */
 function write(run: Run, step: ReleaseStep): StepResult {
   const entry = run.entryOf(step.name)
@@ -142,6 +150,7 @@ function write(run: Run, step: ReleaseStep): StepResult {
     commitUpgrade(run, step)
     if (step.watched) awaitPorts(run.view, service)
     if (step.watched) allowFinish(run, step, service)
+    if (step.watched) startEndedServers(run, service)
     if (run.isMigration(step)) awaitNode(run.view, service)
     holdUntilStart(run, step.name)
     run.start(step, service.id)
