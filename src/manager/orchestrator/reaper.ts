@@ -11,7 +11,7 @@ import { createKeyedLoop, type KeyedDecision } from './keyed-loop.ts'
 import type { LoopComponents } from './service-loop.ts'
 import { nodeTasks, slotTasks } from './slot-tasks.ts'
 import type { StoreStep } from './steps.ts'
-import { isDead, isLost, isUnplaced, mayRun, newestFirst, stateOf } from '../task-rules/task-life.ts'
+import { isDead, isLost, isUnplaced, mayRun, newestFirst, shouldRun, stateOf } from '../task-rules/task-life.ts'
 
 /** Time until tasks of a node that is down become ORPHANED, as in swarm. */
 const ORPHAN_AFTER_MS = 24 * 3_600_000
@@ -139,6 +139,12 @@ function* ids(tasks: Iterable<Task>): Generator<string, void> {
   for (const { id } of tasks) yield id
 }
 
+/** A replica that still waits for its node, for example a stopped one, would lose its container's files. */
+function mayBecomeOrphan(task: Task): boolean {
+  const isAwaited = task.supervision !== undefined && shouldRun(task)
+  return mayRun(task) && !isAwaited
+}
+
 /**
  * Creates the loop that marks tasks as ORPHANED when their node has been down for a day. The time counts from when this
  * leader first saw the node down.
@@ -153,6 +159,7 @@ export function createOrphanMarker(components: LoopComponents): LeaderLoop {
       return [...view.list('node')].filter((node) => isLost(node)).map(({ id }) => id)
     },
     follow({ kind, object, type }, _view, mark) {
+      if (kind === 'task' && downSinceMs.has((object as Task).nodeId)) mark((object as Task).nodeId)
       if (kind !== 'node') return
       if (type === 'remove' || !isLost(object as Node)) downSinceMs.delete(object.id)
       mark(object.id)
@@ -164,7 +171,7 @@ export function createOrphanMarker(components: LoopComponents): LeaderLoop {
       downSinceMs.set(key, sinceMs)
       if (nowMs < sinceMs + ORPHAN_AFTER_MS) return { steps: [], wakeAtMs: sinceMs + ORPHAN_AFTER_MS }
       return {
-        steps: [...view.tasks({ nodeId: key })].filter((task) => mayRun(task)).map((task) => orphan(task, nowMs)),
+        steps: [...view.tasks({ nodeId: key })].filter(mayBecomeOrphan).map((task) => orphan(task, nowMs)),
       }
     },
   })

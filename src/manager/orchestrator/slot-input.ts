@@ -1,5 +1,5 @@
 /** Collects the facts about one slot from the store, for `decideSlot` and the jobs. */
-import type { Task, Service } from '../../../proto/gen/objects.ts'
+import { NodeAvailability, type Task, type Service } from '../../../proto/gen/objects.ts'
 import { findBlockingCondition } from '../../shared/causes/conditions.ts'
 import { refusalOn } from '../placement/index.ts'
 import type { ReadView } from '../store/index.ts'
@@ -19,17 +19,22 @@ import { canHalt } from '../task-rules/stops.ts'
 export function slotInput(context: ModeContext, key: SlotKey): SlotInput {
   const { view, service } = context
   const input = toInput(context, key, slotTasks(view, service.id, key), (task) => view.get('node', task.nodeId))
-  return input.stop === undefined && staysForReboot(service, input) ? { ...input, stop: REBOOT_STOP } : input
+  return withRebootStop(service, input)
 }
 
 const REBOOT_STOP: SlotInput['stop'] = { order: { id: 'reboot', isRestart: true }, isDue: true }
+
+function withRebootStop(service: Service, input: SlotInput): SlotInput {
+  return input.stop === undefined && staysForReboot(service, input) ? { ...input, stop: REBOOT_STOP } : input
+}
 
 /** Returns true if the task can only wait for its node's reboot. A replacement would wait too, without its files. */
 function staysForReboot({ spec, specVersion }: Service, input: SlotInput): boolean {
   const [task, ...others] = input.tasks.filter(shouldRun)
   if (task === undefined || others.length > 0 || isDead(task)) return false
   const node = input.nodeOf(task)
-  if (!awaitsReboot(task, node) || !canHalt(task, node) || isDrained(node) || input.isDirty(task)) return false
+  const mustStop = task.slot === 0 ? node?.eviction?.global === true : awaitsReboot(task, node)
+  if (!mustStop || !canHalt(task, node) || isDrained(node) || input.isDirty(task)) return false
   // The service may have got other constraints since the task was created.
   const replacement = { ...task, spec: spec?.task, specVersion }
   return ['free', 'anchored'].includes(input.standingOf(task)) && !input.fitsElsewhere(replacement)
@@ -38,7 +43,10 @@ function staysForReboot({ spec, specVersion }: Service, input: SlotInput): boole
 /** For global services, whose slots are nodes. */
 export function nodeInput(context: ModeContext, key: SlotKey): SlotInput {
   const node = context.view.get('node', String(key))
-  return toInput(context, key, nodeTasks(context.view, context.service.id, key), () => node)
+  const input = toInput(context, key, nodeTasks(context.view, context.service.id, key), () => node)
+  // No update reaches a paused node, so a replica that is started there must not wait for one.
+  const isUpdatePaused = input.isUpdatePaused === true || node?.spec?.availability === NodeAvailability.PAUSE
+  return withRebootStop(context.service, { ...input, isUpdatePaused })
 }
 
 /** A job's tasks are never updated: they run to their end. */

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ControlService } from '../../../../proto/gen/control.ts'
-import { NodeAvailability, ProcessPhase, TaskState, type TaskStatus } from '../../../../proto/gen/objects.ts'
+import { NodeAvailability, ProcessPhase, TaskState, type Node, type TaskStatus } from '../../../../proto/gen/objects.ts'
 import { StackActionRequest } from '../../../../proto/gen/stops.ts'
 import { writeStatus } from '../../../../src/manager/dispatcher/leader/writes.ts'
 import { withContainer } from '../../../../src/manager/stacks/releases/model/specs.ts'
@@ -417,3 +417,32 @@ test('a deployment of an unchanged file starts the container of a server that ha
   assert.equal(findReplica(scene, 'shop_web').taskId, taskId)
 })
 
+test('a stopped global replica starts on a paused node, and gets its update when the node is active', async () => {
+  const scene = await deploy(shop({ replicas: 'global' }))
+  const { worker, taskId } = findReplica(scene, 'shop_web')
+  await act(scene, 'stop', 'web')
+  await scene.cluster.respecify(worker.nodeId, { availability: NodeAvailability.PAUSE })
+  await scene.update('shop_web', (spec) => withContainer(spec, { image: 'app:2' }))
+  await scene.run(10_000)
+  await act(scene, 'start')
+  assert(worker.containers.isRunning(taskId))
+  await scene.cluster.respecify(worker.nodeId, { availability: NodeAvailability.ACTIVE })
+  await scene.run(20_000)
+  assert.deepEqual([...new Set(scene.listRunning())], ['shop_db app:1', 'shop_web app:2'])
+})
+
+test('a global replica stops for a planned reboot, and then starts in the same container', async () => {
+  const scene = await deploy(shop({ replicas: 'global' }))
+  const { worker, taskId } = findReplica(scene, 'shop_web')
+  const evict = async (eviction: Node['eviction']): Promise<void> => {
+    await scene.write((view) => view.update('node', { ...view.get('node', worker.nodeId)!, eviction }))
+    await scene.run(5_000)
+  }
+  await evict({ taskIds: [], global: true })
+  assert(!worker.containers.isRunning(taskId))
+  worker.crash(true)
+  await scene.run(20_000)
+  await scene.cluster.drive(worker.start())
+  await evict(undefined)
+  assert(worker.containers.isRunning(taskId))
+})
