@@ -388,6 +388,10 @@ export interface TaskEndpoint {
   readonly isRunning?:
     | boolean
     | undefined;
+  /** Its process has ended, and its node will start it again, even without a manager. */
+  readonly isRestarting?:
+    | boolean
+    | undefined;
   /** Only for a task with data: its container does not run at present. */
   readonly isIdle?:
     | boolean
@@ -3309,6 +3313,7 @@ function createBaseTaskEndpoint(): TaskEndpoint {
     aliases: [],
     serving: false,
     isRunning: undefined,
+    isRestarting: undefined,
     isIdle: undefined,
     hostnames: [],
     stack: "",
@@ -3347,6 +3352,9 @@ export const TaskEndpoint = {
     }
     if (message.isRunning !== undefined) {
       writer.uint32(2880).bool(message.isRunning);
+    }
+    if (message.isRestarting !== undefined) {
+      writer.uint32(3280).bool(message.isRestarting);
     }
     if (message.isIdle !== undefined) {
       writer.uint32(2960).bool(message.isIdle);
@@ -3442,6 +3450,13 @@ export const TaskEndpoint = {
 
           message.isRunning = reader.bool();
           continue;
+        case 410:
+          if (tag !== 3280) {
+            break;
+          }
+
+          message.isRestarting = reader.bool();
+          continue;
         case 370:
           if (tag !== 2960) {
             break;
@@ -3514,6 +3529,7 @@ export const TaskEndpoint = {
     message.aliases = object.aliases?.map((e) => e) || [];
     message.serving = object.serving ?? false;
     message.isRunning = object.isRunning ?? undefined;
+    message.isRestarting = object.isRestarting ?? undefined;
     message.isIdle = object.isIdle ?? undefined;
     message.hostnames = object.hostnames?.map((e) => e) || [];
     message.stack = object.stack ?? "";

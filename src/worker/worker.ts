@@ -20,11 +20,12 @@ import type { NodeWorker, WorkerComponents, WorkerOptions } from './contract.ts'
 import { DependencyStore } from './dependencies/index.ts'
 import type { ReplicaCommands } from './tasks/replica.ts'
 import type { FeatureContext, WorkerFeature } from './features/contract.ts'
-import type { NodeNetworkFacts } from './network/cluster-state.ts'
+import { withAssumedRecovery, type NodeNetworkFacts } from './network/cluster-state.ts'
+import { LeaderAbsence } from './network/leader-absence.ts'
 import { NetworkSync } from './network/network-sync.ts'
 import { explainUnreachable, listHostnames, type UnreachableNode } from './network/problems.ts'
 import { AgentStore, type KeptState } from './state/agent-store.ts'
-import { AssignmentSet } from './state/assignment-set.ts'
+import { AssignmentSet, type AssignedItems } from './state/assignment-set.ts'
 import { StatusKeeper } from './state/status-keeper.ts'
 import { AttachmentTasks } from './tasks/attachment.ts'
 import { FaultGuard } from './tasks/node-faults.ts'
@@ -51,6 +52,7 @@ class TaskWorker implements NodeWorker {
   readonly #store: AgentStore
   readonly #dependencies = new DependencyStore()
   readonly #network: NetworkSync
+  readonly #leaderAbsence: LeaderAbsence
   readonly #reporter: StatusReporter
   readonly #keeper: StatusKeeper
   readonly #tasks: TaskSet
@@ -83,10 +85,11 @@ class TaskWorker implements NodeWorker {
       Math.floor(components.clock.monotonicMs()),
       (sequence) => void this.#programmed(sequence),
       () => {
-        this.#tell((feature) => feature.silentNodesChanged?.())
+        this.#tell((feature) => feature.routingChanged?.())
         this.#describeSoon(PROBLEM_DELAY_MS)
       },
     )
+    this.#leaderAbsence = new LeaderAbsence(components.clock, () => this.#reroute())
     this.#reporter = new StatusReporter(components.clock, options.statusMergeMs ?? DEFAULT_STATUS_MERGE_MS)
     const { clock, logger } = components
     this.#keeper = new StatusKeeper(clock, (statuses) => void this.#keep(this.#store.writeStatuses(statuses)))
@@ -145,6 +148,7 @@ class TaskWorker implements NodeWorker {
       logger: this.#components.logger,
       tasks: this.#tasks,
       assigned: () => (this.#hasAllItems ? this.#set.items : undefined),
+      routed: () => (this.#hasAllItems ? this.#routedItems() : undefined),
       silentNodes: () => this.#network.silentNodes,
       send: (frame) => this.#agent?.send(frame),
     }
@@ -169,6 +173,7 @@ class TaskWorker implements NodeWorker {
     if (kept.managers.managers.length > 0) this.#managers = kept.managers.managers
     this.#volumes?.start()
     this.#resume(kept)
+    this.#leaderAbsence.setHasLeader(false)
     this.#agent = this.#makeAgent()
     this.#agent.start()
     this.#tell((feature) => feature.start?.())
@@ -213,7 +218,10 @@ class TaskWorker implements NodeWorker {
         },
         managersChanged: (managers) => this.#managersChanged(managers),
         received: (frame, reply) => this.#tell((feature) => feature.received?.(frame, reply)),
-        leaderChanged: (hasLeader) => this.#network.setHasLeader(hasLeader),
+        leaderChanged: (hasLeader) => {
+this.#network.setHasLeader(hasLeader)
+this.#leaderAbsence.setHasLeader(hasLeader)
+},
         sessionEnded: () => this.#sessionEnded(),
         sessionFailed: (error, lastedMs) => this.#components.sessionFailed?.(error, lastedMs),
       },
@@ -226,6 +234,7 @@ class TaskWorker implements NodeWorker {
     this.#started = false
     this.#tell((feature) => feature.stop?.())
     await this.#agent?.stop()
+    this.#leaderAbsence.stop()
     await this.#tasks.close()
     await this.#volumes?.stop()
     this.#network.close()
@@ -340,6 +349,7 @@ class TaskWorker implements NodeWorker {
 
   async leave(): Promise<void> {
     await this.#agent?.stop()
+    this.#leaderAbsence.stop()
     this.#hasAllItems = false
     for (const feature of this.#features) await feature.leave?.()
     await this.#tasks.removeAll()
@@ -390,7 +400,7 @@ class TaskWorker implements NodeWorker {
     this.#tell((feature) => feature.assigned?.(taken.changes))
     // Continue even if the disk is full: removing tasks may free space.
     await this.#unlessHung(this.#keep(this.#store.writeChanges(items, taken.changes, this.#set.seenStoreIndex)))
-    this.#network.apply(items, this.#networkFacts(), frame.sequence, taken.networkChanged)
+    this.#network.apply(this.#routedItems(), this.#networkFacts(), frame.sequence, taken.networkChanged)
     for (const { kind, key, removed } of taken.changes) {
       if (kind !== 'tasks') continue
       const task = items.tasks.get(key)
@@ -460,6 +470,16 @@ class TaskWorker implements NodeWorker {
         void this.#keep(this.#store.retry())
       })
     }
+  }
+
+  #routedItems(): AssignedItems {
+    return this.#leaderAbsence.isLasting ? withAssumedRecovery(this.#set.items) : this.#set.items
+  }
+
+  #reroute(): void {
+    if (this.#set.items.endpoints.size === 0) return
+    this.#network.apply(this.#routedItems(), this.#networkFacts(), 0, true)
+    this.#tell((feature) => feature.routingChanged?.())
   }
 
   #networkFacts(): NodeNetworkFacts {

@@ -167,3 +167,22 @@ test('a container outlives a crash without a manager, and a power cut, with its 
   await waitForOutput('essaim status', /kept_once runs 0 of 1 task: its machine lost power/)
   assert.deepEqual([(await listTasks('kept_app')).length, (await listTasks('kept_once')).length], [1, 1])
 })
+
+test('a restarted replica is reachable, although the managers have vanished after the report of its crash', async () => {
+  const labels = { 'traefik.http.routers.alone.rule': 'Host(`alone.test`)' }
+  const keys = { labels, ports: ['8095:80'], volumes: ['data:/data'] }
+  const app = toService(SERVE, keys, { restart_policy: { delay: '15s' } })
+  await sh.run('essaim http enable')
+  await deploy('alone', { services: { app, client: toService('sleep 1000') }, volumes: { data: {} } })
+  const client = await findContainer('alone_client')
+  const askName = () => w1.docker('exec', client, 'busybox', 'wget', '-qO-', '-T', '2', 'http://app/')
+  const askPort = () => cluster.curl(`http://${w1.address}:8095/`)
+  const askRoute = () => cluster.curl(`http://${w1.address}/`, '--header', 'Host: alone.test')
+  const hostname = await eventually('the first response', askName)
+
+  await crashContainer(w1, await findContainer('alone_app'))
+  await waitForOutput('essaim service ps --no-trunc alone_app', /exit \(137\)/)
+  await m1.host.kill()
+  for (const ask of [askName, askPort, askRoute])
+    await eventually(`a response to ${ask.name}`, async () => (await ask()).trim() === hostname)
+})

@@ -18,6 +18,8 @@ export interface FeatureContext {
   readonly tasks: Pick<TaskSet, 'runner' | 'runners'>
   /** Returns undefined until a manager has sent all assignments. Those from the disk are not complete. */
   assigned(): AssignedItems | undefined
+  /** As `assigned`, with the endpoints that get traffic. They differ while the node has no leader. */
+  routed(): AssignedItems | undefined
   /** Returns the nodes that this node has found dead by itself. */
   silentNodes(): ReadonlySet<string>
   /** Drops the frame if there is no session. */
@@ -40,7 +42,8 @@ export interface WorkerFeature {
    * resolved, and only then does the leader stop a task. Must not reject.
    */
   programmed?(): Promise<void>
-  silentNodesChanged?(): void
+  /** The result of `routed` or `silentNodes` has changed, without new assignments. */
+  routingChanged?(): void
 }
 
 /** Called once for each swarm that the node joins. */

@@ -6,7 +6,7 @@ import type { CreateWorkerFeature } from './contract.ts'
 export function httpRoutes(proxy: AssignedProxy): CreateWorkerFeature {
   return (context) => {
     const assign = async (): Promise<void> => {
-      const items = context.assigned()
+      const items = context.routed()
       if (items !== undefined) await proxy.assign(httpAssignment(items, context.silentNodes()))
     }
     return {
@@ -18,7 +18,7 @@ export function httpRoutes(proxy: AssignedProxy): CreateWorkerFeature {
         await assign()
         await proxy.untilRequestsFinish()
       },
-      silentNodesChanged: () => void assign(),
+      routingChanged: () => void assign(),
       leave: () => proxy.assign(undefined),
     }
   }

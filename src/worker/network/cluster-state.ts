@@ -81,6 +81,20 @@ function withFallback(endpoints: readonly TaskEndpoint[]): readonly TaskEndpoint
   return endpoints.map((each) => (each.isRunning && !served.has(keyOf(each)) ? { ...each, serving: true } : each))
 }
 
+/**
+ * Returns the items for a node that has no leader, and so would never hear that a task has recovered. Tasks that were
+ * restarting count as running. If a service has no ready task, those that run also get its HTTP requests.
+ */
+export function withAssumedRecovery(items: AssignedItems): AssignedItems {
+  const served = new Set(items.endpoints.values().filter(({ serving }) => serving).map(keyOf))
+  const endpoints = new Map(items.endpoints)
+  for (const [key, endpoint] of items.endpoints) {
+    if (endpoint.isRestarting !== true && endpoint.isRunning !== true) continue
+    endpoints.set(key, { ...endpoint, isRunning: true, isIdle: undefined, serving: !served.has(keyOf(endpoint)) })
+  }
+  return { ...items, endpoints }
+}
+
 const keyOf = ({ serviceId, networkId }: BalancedEndpoint): string => `${serviceId} ${networkId}`
 
 /** Returns the other nodes with their addresses on the ingress network. Each may send or receive requests. */

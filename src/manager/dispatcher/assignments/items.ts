@@ -155,6 +155,7 @@ export function toEndpoint(
   // The requests that are still running may have to open connections to it.
   const isStillNeeded = !ingress && task.handover?.phase === HandoverPhase.PAUSING
   const takesTraffic = hasProcess(task.status) && mayStart && (!isLeaving || isStillNeeded)
+  const isRestarting = mayStart && !isLeaving && task.status?.process?.phase === ProcessPhase.DOWN
   const isReady = stateOf(task) === TaskState.RUNNING
   return {
     taskId: task.id,
@@ -166,6 +167,7 @@ export function toEndpoint(
     aliases: attachment.aliases,
     serving: takesTraffic && isReady,
     ...(takesTraffic && !isReady && { isRunning: true }),
+    ...(isRestarting && { isRestarting }),
     ...(ingress && isReplaced && { isReplaced }),
     ...(ingress && { version: toVersion(task) }),
     ...(!ingress && isIdle(task) && { isIdle: true }),
@@ -263,6 +265,7 @@ export function sameEndpoint(a: TaskEndpoint | undefined, b: TaskEndpoint | unde
   return (
     a.serving === b.serving &&
     a.isRunning === b.isRunning &&
+    a.isRestarting === b.isRestarting &&
     a.isReplaced === b.isReplaced &&
     a.address === b.address &&
     a.isIdle === b.isIdle &&
