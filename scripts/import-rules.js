@@ -164,6 +164,7 @@ const SIBLINGS = {
       'backup',
       'control',
       'history',
+      'identity',
       'task-rules',
       'placement',
       'rpc',

@@ -144,6 +144,20 @@ export const VOLUME_EFFECTS = {
       `${stack} would write to ${places.join(' and ')}, as ${source} does. That is the real data, not a copy`,
   }),
 
+  'other-hostname': defineEffect<{ service: string; hostname: string }>({
+    risk: 'wrong-files',
+    when: 'a renamed RabbitMQ would not find its queues',
+    id: ({ service }) => `other-hostname:${service}`,
+    describe: ({ service, hostname }) =>
+      `${service} would start without its queues and users, because RabbitMQ finds them by its hostname; to keep them, give it hostname: "${hostname}"`,
+  }),
+
+  'copy-with-other-hostname': defineEffect<{ service: string; hostname: string }>({
+    risk: 'not-applied',
+    describe: ({ service, hostname }) =>
+      `${service} ignores the copied queues and users, because RabbitMQ finds them by its hostname; to use them, give it hostname: "${hostname}"`,
+  }),
+
   'uncopied-volume': defineEffect<{ volume: string; source: string }>({
     risk: 'not-applied',
     describe: ({ volume, source }) =>

@@ -21,6 +21,7 @@ import { listServices } from '../../../stack-index.ts'
 import { planConsent } from './consent.ts'
 import { planCopyStep } from './copies.ts'
 import { Draft, type Preparation } from './draft.ts'
+import { reportLostHostnames } from './hostnames.ts'
 import { askAboutMistakes } from './mistakes.ts'
 import { planCodePoints } from './code-points.ts'
 import { listLostAliases } from './aliases.ts'
@@ -183,6 +184,7 @@ function planChanges(draft: Draft, request: ReleaseRequest, desired: DesiredStac
   if (draft.kind === 'variables') askAboutManualChanges(draft, existing)
   askAboutStrandedVolumes(draft, services)
   planExcludedNodes(draft, services)
+  reportLostHostnames(draft, existing)
   draft.report(...existing.flatMap((service) => listLostAliases(view, service)))
   draft.report(...listContainmentEffects(view, existing, services))
   if (!draft.isRollback) askAboutMistakes(draft, desired, existing, request.openPorts)

@@ -417,3 +417,20 @@ test('a rollback with data to a release from before an adoption restores the ado
     [['volume shop_web.uploads.1', 'service shop_web'], []],
   )
 })
+
+test('a plan names the hostname under which a renamed or copied RabbitMQ would find its queues', async () => {
+  const scene = await ReleaseScene.start(1, volumeWorkers())
+  const mq = { image: 'rabbitmq:4', volume: 'shop_mq' }
+  await scene.deploy({ services: { mq } })
+  const labels = { [STACK_LABEL]: 'shop' }
+  await scene.write((view) => view.update('volume', { ...volumeOf(scene, 'shop_mq'), labels }))
+  const advice = new RegExp(`give it hostname: "${scene.tasks('shop_mq')[0]!.hostname!}"`)
+
+  assert.deepEqual((await scene.plan({ services: { mq, web: {} } })).Questions, [])
+  for (const prune of [false, true]) {
+    const { Questions } = await scene.plan({ services: { broker: mq }, prune })
+    assert.match(Questions.map(({ Text }) => Text).join(), advice)
+  }
+  const copy = { name: 'staging', dataFrom: 'shop', services: { mq: { ...mq, volume: 'staging_mq' } } }
+  assert.match((await scene.plan(copy)).Warnings.join(), advice)
+})
