@@ -254,6 +254,8 @@ export const ProcessPhase = {
   UNHEALTHY: 3,
   /** FINAL - It has exited, and its restart policy allows no further run. The task has ended, and is not replaced. */
   FINAL: 4,
+  /** REVIVED - A user has started the task after its end. The leader sets this, and the node answers with DOWN. */
+  REVIVED: 5,
 } as const;
 
 export type ProcessPhase = typeof ProcessPhase[keyof typeof ProcessPhase];
@@ -264,6 +266,7 @@ export namespace ProcessPhase {
   export type READY = typeof ProcessPhase.READY;
   export type UNHEALTHY = typeof ProcessPhase.UNHEALTHY;
   export type FINAL = typeof ProcessPhase.FINAL;
+  export type REVIVED = typeof ProcessPhase.REVIVED;
 }
 
 export const HandoverPhase = {
@@ -1769,7 +1772,11 @@ export interface ProcessStatus {
   /** How long its health check may take to fail for the first time, by the check's own settings; 0 without a check. */
   readonly checkTimeMs: number;
   /** Set between the runs of a crash loop: whether it has written files that a new task would lack. */
-  readonly hasKeptFiles?: boolean | undefined;
+  readonly hasKeptFiles?:
+    | boolean
+    | undefined;
+  /** How often the leader has revived the task. It keeps a late report of an earlier end from ending the task again. */
+  readonly revivals: number;
 }
 
 export interface ProcessExit {
@@ -1887,8 +1894,12 @@ export interface Task {
   readonly recordedOrder?:
     | number
     | undefined;
-  /** It has ended, and a user has started its replica since. So it is replaced, whatever its restart policy says. */
+  /** A user has started its replica, but it could not be revived. So it is replaced, whatever its restart policy says. */
   readonly runsAgain?:
+    | boolean
+    | undefined;
+  /** It has ended under its restart policy, and has no successor. It keeps its container and its addresses for a start. */
+  readonly isRevivable?:
     | boolean
     | undefined;
   /**
@@ -13762,6 +13773,7 @@ function createBaseProcessStatus(): ProcessStatus {
     hasListened: false,
     checkTimeMs: 0,
     hasKeptFiles: undefined,
+    revivals: 0,
   };
 }
 
@@ -13793,6 +13805,9 @@ export const ProcessStatus = {
     }
     if (message.hasKeptFiles !== undefined) {
       writer.uint32(72).bool(message.hasKeptFiles);
+    }
+    if (message.revivals !== 0) {
+      writer.uint32(80).uint32(message.revivals);
     }
     return writer;
   },
@@ -13867,6 +13882,13 @@ export const ProcessStatus = {
 
           message.hasKeptFiles = reader.bool();
           continue;
+        case 10:
+          if (tag !== 80) {
+            break;
+          }
+
+          message.revivals = reader.uint32();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -13890,6 +13912,7 @@ export const ProcessStatus = {
     message.hasListened = object.hasListened ?? false;
     message.checkTimeMs = object.checkTimeMs ?? 0;
     message.hasKeptFiles = object.hasKeptFiles ?? undefined;
+    message.revivals = object.revivals ?? 0;
     return message;
   },
 };
@@ -14416,6 +14439,7 @@ function createBaseTask(): Task {
     stop: undefined,
     recordedOrder: undefined,
     runsAgain: undefined,
+    isRevivable: undefined,
     sharesDatabase: undefined,
     readyPorts: undefined,
     startsAsInCompose: undefined,
@@ -14521,6 +14545,9 @@ export const Task = {
     }
     if (message.runsAgain !== undefined) {
       writer.uint32(3056).bool(message.runsAgain);
+    }
+    if (message.isRevivable !== undefined) {
+      writer.uint32(3280).bool(message.isRevivable);
     }
     if (message.sharesDatabase !== undefined) {
       writer.uint32(400).bool(message.sharesDatabase);
@@ -14779,6 +14806,13 @@ export const Task = {
 
           message.runsAgain = reader.bool();
           continue;
+        case 410:
+          if (tag !== 3280) {
+            break;
+          }
+
+          message.isRevivable = reader.bool();
+          continue;
         case 50:
           if (tag !== 400) {
             break;
@@ -14951,6 +14985,7 @@ export const Task = {
     message.stop = (object.stop !== undefined && object.stop !== null) ? StopOrder.fromPartial(object.stop) : undefined;
     message.recordedOrder = object.recordedOrder ?? undefined;
     message.runsAgain = object.runsAgain ?? undefined;
+    message.isRevivable = object.isRevivable ?? undefined;
     message.sharesDatabase = object.sharesDatabase ?? undefined;
     message.readyPorts = (object.readyPorts !== undefined && object.readyPorts !== null)
       ? ReadyPorts.fromPartial(object.readyPorts)

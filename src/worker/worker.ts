@@ -219,9 +219,9 @@ class TaskWorker implements NodeWorker {
         managersChanged: (managers) => this.#managersChanged(managers),
         received: (frame, reply) => this.#tell((feature) => feature.received?.(frame, reply)),
         leaderChanged: (hasLeader) => {
-this.#network.setHasLeader(hasLeader)
-this.#leaderAbsence.setHasLeader(hasLeader)
-},
+          this.#network.setHasLeader(hasLeader)
+          this.#leaderAbsence.setHasLeader(hasLeader)
+        },
         sessionEnded: () => this.#sessionEnded(),
         sessionFailed: (error, lastedMs) => this.#components.sessionFailed?.(error, lastedMs),
       },

@@ -153,6 +153,28 @@ test('a forced update ends a stop, and a replica whose container was removed sta
   assert.equal(await countStarts('shop_web.1'), 1)
 })
 
+test('a backup container stops a database through the socket, copies its volume, and starts it again', async () => {
+  const docker = await run('command -v docker')
+  const db = { ...SHOP.services.db, labels: { 'stop-during-backup': 'true' } }
+  const volumes = ['data:/data:ro', `${m1.socket}:/var/run/docker.sock`, `${docker}:/bin/docker:ro`]
+  const file = { services: { db, backup: { ...QUICK, volumes } }, volumes: { data: {} } }
+  scene.users.write('saved.yaml', JSON.stringify(file))
+  await run('essaim stack deploy -c saved.yaml saved; docker exec saved_db.1 touch /data/rows')
+  const { Id } = await inspect('saved_db.1')
+  const backUp = async (start: string): Promise<void> => {
+    const list = 'docker ps --quiet --filter label=stop-during-backup'
+    const script = `db=$(${list}); docker stop $db; sleep 2; cp /data/rows /; test -z "$(${list})"; ${start}`
+    await m1.docker('exec', 'saved_backup.1', 'sh', '-ec', script)
+    await eventually('the database', async () => (await inspect('saved_db.1')).State.Health?.Status === 'healthy')
+    await eventually('a stack without problems', async () => (await scene.problemsOf('saved')).length === 0)
+  }
+  await backUp('docker start $db')
+  assert.partialDeepStrictEqual(await inspect('saved_db.1'), { Id, RestartCount: 0 })
+  // Some tools do this instead, for a container that has Swarm's labels.
+  await backUp('docker service update --force saved_db')
+  await run('docker exec saved_db.1 cat /data/rows; essaim stack rm --detach=false saved')
+})
+
 test('a deployer stops only its own stacks, and the audit log says so', async () => {
   const { users } = scene
   await run('essaim api enable')

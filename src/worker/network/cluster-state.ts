@@ -86,7 +86,12 @@ function withFallback(endpoints: readonly TaskEndpoint[]): readonly TaskEndpoint
  * restarting count as running. If a service has no ready task, those that run also get its HTTP requests.
  */
 export function withAssumedRecovery(items: AssignedItems): AssignedItems {
-  const served = new Set(items.endpoints.values().filter(({ serving }) => serving).map(keyOf))
+  const served = new Set(
+    items.endpoints
+      .values()
+      .filter(({ serving }) => serving)
+      .map(keyOf),
+  )
   const endpoints = new Map(items.endpoints)
   for (const [key, endpoint] of items.endpoints) {
     if (endpoint.isRestarting !== true && endpoint.isRunning !== true) continue

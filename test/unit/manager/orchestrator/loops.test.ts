@@ -1,7 +1,7 @@
 /** Complete loops with a real store, for cases that the transcripts do not cover. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Node, NodeState, Service, Task, TaskState } from '../../../../proto/gen/objects.ts'
+import { Node, NodeState, Service, ServiceStop, Task, TaskState } from '../../../../proto/gen/objects.ts'
 import { silentLogger } from '../../../../src/shared/base/logger.ts'
 import { seededRandom } from '../../../../src/shared/base/random.ts'
 import { createOrchestration } from '../../../../src/manager/orchestrator/index.ts'
@@ -190,5 +190,25 @@ test('a manager that leads again counts the day until tasks are orphaned from th
   for (const loop of loops) await loop.start()
   assert.equal(await stateAfter(23), TaskState.RUNNING)
   assert.equal(await stateAfter(2), TaskState.ORPHANED)
+  await stopAll(loops)
+})
+
+test('a stopped replica is not orphaned while it waits for its node, but is once it has been given up', async () => {
+  const { store, clock, loops } = await start()
+  const stopped = { desiredState: TaskState.READY, status: { state: TaskState.READY }, stop: {}, supervision: {} }
+  await store.update((view) => {
+    view.create('node', Node.fromPartial({ id: 'n', status: { state: NodeState.DOWN } }))
+    view.create('service', { ...web(1), stop: ServiceStop.create({ order: {}, isWhole: true }) })
+    view.create('task', Task.fromPartial({ id: 't', serviceId: 's', slot: 1, nodeId: 'n', ...stopped }))
+  })
+  const readState = async (): Promise<TaskState | undefined> => {
+    await rest(store)
+    return store.view((view) => view.get('task', 't')?.status?.state)
+  }
+  await rest(store)
+  await clock.advance(25 * 3_600_000)
+  assert.equal(await readState(), TaskState.READY)
+  await store.update((view) => view.remove('service', 's'))
+  assert.equal(await readState(), TaskState.ORPHANED)
   await stopAll(loops)
 })
