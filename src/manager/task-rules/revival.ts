@@ -1,6 +1,6 @@
 /**
- * Turns a task that has ended under its restart policy into a stopped one, so that a user can start its container again.
- * See docs/design/stops.md. Pure.
+ * Turns a task that has ended under its restart policy into a stopped one, so that a user can start its container
+ * again. See docs/design/stops.md. Pure.
  */
 import { isDeepStrictEqual } from 'node:util'
 import {
