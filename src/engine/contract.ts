@@ -407,7 +407,7 @@ export interface ContainerFiles {
     reference: string,
     path: string,
     archive: Readable,
-    options: { readonly noOverwriteDirNonDir: boolean; readonly copyUidGid: boolean },
+    options: { readonly noOverwriteDirNonDir: boolean; readonly copyUidGid: boolean; readonly keepsOwners: boolean },
     signal?: AbortSignal,
   ): Promise<void>
   exportFilesystem(reference: string): Promise<Readable>

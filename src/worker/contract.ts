@@ -1,6 +1,6 @@
 /** The interface between the worker and the daemon. */
 import type { ManagerAddress, NodePeer } from '../../proto/gen/dispatcher.ts'
-import type { Node, NodeDescription, NodeCondition } from '../../proto/gen/objects.ts'
+import type { Node, NodeDescription, NodeCondition, Task } from '../../proto/gen/objects.ts'
 import type { Clock } from '../shared/base/clock.ts'
 import type { Startable } from '../shared/base/lifecycle.ts'
 import type { Logger } from '../shared/base/logger.ts'
@@ -108,6 +108,8 @@ export interface NodeWorker extends Startable {
   attachmentReady(taskId: string, signal: AbortSignal): Promise<void>
   /** Returns undefined unless the task is a replica that can be stopped and started. */
   replica(taskId: string): ReplicaCommands | undefined
+  /** Returns the tasks for which `replica` has commands. */
+  replicas(): readonly Task[]
   /** Returns the number of tasks that have not ended. */
   liveTasks(): number
   /**

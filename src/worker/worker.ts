@@ -5,6 +5,7 @@ import {
   TaskState,
   type Node,
   type NodeDescription,
+  type Task,
   type TaskStatus,
   type NodeCondition,
 } from '../../proto/gen/objects.ts'
@@ -337,6 +338,10 @@ class TaskWorker implements NodeWorker {
 
   replica(taskId: string): ReplicaCommands | undefined {
     return this.#tasks.runner(taskId)?.replica
+  }
+
+  replicas(): readonly Task[] {
+    return this.#tasks.replicas()
   }
 
   liveTasks(): number {

@@ -98,6 +98,7 @@ function toServices(
     HasRestartPolicy = false,
     HasReplicas = false,
     Recreate = false,
+    ContainerName,
   }: Json.ReleaseService,
   logins: Readonly<Record<string, string>>,
   version: number,
@@ -120,9 +121,14 @@ function toServices(
     ...(Restart && { restart: true }),
   }))
   const entry = { ...toEntry(Spec), ...(Recreate && { isRecreated: true }) }
-  const composeKeys = { neverRestarts: MayExit, hasRestartPolicy: HasRestartPolicy, hasReplicas: HasReplicas }
-  // The keys decide how a node restarts containers, which it never does for a job.
-  const hasKeys = Object.values(composeKeys).includes(true) && entry.spec?.mode?.mode?.$case.endsWith('Job') !== true
+  const composeKeys = {
+    neverRestarts: MayExit,
+    hasRestartPolicy: HasRestartPolicy,
+    hasReplicas: HasReplicas,
+    containerName: ContainerName || undefined,
+  }
+  // The keys describe replicas, which a job does not have.
+  const hasKeys = Object.values(composeKeys).some(Boolean) && entry.spec?.mode?.mode?.$case.endsWith('Job') !== true
   const service = { ...entry, dependsOn, ...(hasKeys && entry.spec && { spec: { ...entry.spec, composeKeys } }) }
   const steps = PreStart.map((json) => ({ ...toEntry(json), preStartOf: service.name }))
   if (steps.some(({ spec }) => spec?.mode?.mode?.$case.endsWith('Job') !== true))

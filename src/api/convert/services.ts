@@ -100,8 +100,18 @@ export function serviceToJson(service: Service, counts?: ServiceList_TaskCounts)
 }
 
 function composeKeysToJson({ spec }: Service): ComposeKeys {
-  const { neverRestarts = false, hasRestartPolicy = false, hasReplicas = false } = spec?.composeKeys ?? {}
-  return { NeverRestarts: neverRestarts, HasRestartPolicy: hasRestartPolicy, HasReplicas: hasReplicas }
+  const {
+    neverRestarts = false,
+    hasRestartPolicy = false,
+    hasReplicas = false,
+    containerName,
+  } = spec?.composeKeys ?? {}
+  return {
+    NeverRestarts: neverRestarts,
+    HasRestartPolicy: hasRestartPolicy,
+    HasReplicas: hasReplicas,
+    ...(containerName && { ContainerName: containerName }),
+  }
 }
 
 function automationToJson({ meta, stop, scaling, schedule, imageUpdate }: Service): ServiceAutomation {

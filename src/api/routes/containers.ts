@@ -21,15 +21,19 @@ export type ContainerCommands = Pick<ContainerEngine, 'startContainer' | 'stopCo
 export interface ContainerRouteOptions {
   /** Default: the engine's own. */
   readonly commands?: ContainerCommands
+  /** Returns the real names of the containers that have a name from Compose. */
+  readonly listNamed?: ((name: string) => readonly string[]) | undefined
   /** Resolves after a period, or immediately when the signal aborts. Sets the interval of `stats`. */
   readonly pause: (ms: number, signal: AbortSignal) => Promise<void>
 }
+
+type Filters = ReadonlyMap<string, readonly string[]>
 
 const STATS_PERIOD_MS = 1000
 
 export function containerRoutes(engine: ContainerEngine, options: ContainerRouteOptions): readonly ApiRoute[] {
   return [
-    { method: 'GET', path: '/containers/json', role: 'viewer', handle: (ctx) => list(ctx, engine) },
+    { method: 'GET', path: '/containers/json', role: 'viewer', handle: (ctx) => list(ctx, engine, options) },
     { method: 'POST', path: '/containers/create', role: 'admin', handle: (ctx) => create(ctx, engine) },
     { method: 'POST', path: '/containers/prune', role: 'admin', since: 25, handle: (ctx) => prune(ctx, engine) },
     {
@@ -188,13 +192,32 @@ function stopOptions(ctx: RouteContext): { readonly signal?: string; readonly ti
   return { ...(signal ? { signal } : {}), ...(seconds === undefined ? {} : { timeoutSeconds: seconds }) }
 }
 
-async function list(ctx: RouteContext, engine: ContainerEngine): Promise<void> {
+/** Lets the filter `name=^gitea$` or `name=shop-db-1` find the replica that has this whole name from Compose. */
+async function withComposeNames(
+  filters: Filters,
+  engine: ContainerEngine,
+  { listNamed }: ContainerRouteOptions,
+): Promise<Filters> {
+  const patterns = filters.get('name')
+  if (patterns === undefined || listNamed === undefined) return filters
+  const added: string[] = []
+  for (const pattern of patterns) {
+    const name = pattern.replace(/^\^?\/?/, '').replace(/\$$/, '')
+    const realNames = listNamed(name)
+    if (realNames.length === 0) continue
+    const namesakes = await engine.list({ all: true, size: false, filters: new Map([['name', [`^${name}$`]]]) })
+    if (namesakes.length === 0) added.push(...realNames.map((realName) => `^${realName}$`))
+  }
+  return new Map([...filters, ['name', [...patterns, ...added]]])
+}
+
+async function list(ctx: RouteContext, engine: ContainerEngine, options: ContainerRouteOptions): Promise<void> {
   const limit = ctx.query.integer('limit')
   const containers = await engine.list({
     all: ctx.query.flag('all'),
     ...(limit === undefined ? {} : { limit }),
     size: ctx.query.flag('size'),
-    filters: ctx.query.filters(),
+    filters: await withComposeNames(ctx.query.filters(), engine, options),
   })
   ctx.json(
     200,
@@ -364,7 +387,11 @@ async function putArchive(ctx: RouteContext, engine: ContainerEngine): Promise<v
     id(ctx),
     archivePath(ctx),
     ctx.bodyStream,
-    { noOverwriteDirNonDir: ctx.query.flag('noOverwriteDirNonDir'), copyUidGid: ctx.query.flag('copyUIDGID') },
+    {
+      noOverwriteDirNonDir: ctx.query.flag('noOverwriteDirNonDir'),
+      copyUidGid: ctx.query.flag('copyUIDGID'),
+      keepsOwners: ctx.query.flag('keepOwners'),
+    },
     ctx.signal,
   )
   ctx.empty(200)

@@ -2,9 +2,9 @@
  * Lets clients access the containers of tasks on other nodes, with the routes that read from a container, run
  * commands in it, or stop and start it.
  *
- * A container is found by its own name or id, or by its task's id, its slot (`web.1`) or its service. If the container
- * is on another node, a manager forwards the request to that node (`withForwarding`). The node accepts such requests
- * from managers only for containers of tasks (`servedToManagers`).
+ * A container is found by its own name or id, or by its task's id, its slot (`web.1`), its service or its name from
+ * Compose (`shop-db-1`). If the container is on another node, a manager forwards the request to that node
+ * (`withForwarding`). The node accepts such requests from managers only for containers of tasks (`servedToManagers`).
  *
  * Requests that remove a container or change its settings are not forwarded. For that, change its service.
  */
@@ -58,7 +58,7 @@ const WITH_JSON: ReadonlySet<string> = new Set([CREATES_EXEC, 'POST /exec/{id}/s
 const STREAMED = 'PUT /containers/{id}/archive'
 
 /** Length of a container's id in the output of commands. */
-const SHORT_ID_LENGTH = 12
+export const SHORT_ID_LENGTH = 12
 
 /** Maximum number of execs whose node is remembered. The oldest is dropped first, and is then not found. */
 const MAX_EXECS = 4_096
@@ -96,20 +96,32 @@ export interface RemoteEngine {
   ask(request: RemoteRequest): Promise<RemoteResponse>
 }
 
-export interface RemoteContainer {
-  readonly taskId: string
+export interface FoundContainer {
+  /** The id or the name by which its engine knows the container. */
+  readonly container: string
+  /** True if the reference has named a service, and this is just one of its containers. */
+  readonly isOfService: boolean
+  /** True if the reference is only the start of the container's id. */
+  readonly isByIdPrefix?: boolean
+  /** Undefined if the container is on this node. */
+  readonly engine: RemoteEngine | undefined
+}
+
+interface RemoteContainer {
   readonly containerId: string
   readonly engine: RemoteEngine
 }
 
 export interface RemoteContainers {
   /**
-   * Finds the container of a task on another node by the container's name or id, the task's id, its slot, or its
-   * service. Returns undefined when there is none, or when this node is not a manager.
+   * Finds the container of a task by any reference that `tasksOfContainer` accepts. Without a leader to ask, it finds
+   * only this node's replicas, by their names from Compose.
    *
-   * @throws invalid-argument for an id prefix that matches several
+   * @throws invalid-argument for a name or an id prefix that matches several
    */
-  find(reference: string, signal: AbortSignal): Promise<RemoteContainer | undefined>
+  find(reference: string, signal: AbortSignal): Promise<FoundContainer | undefined>
+  /** Returns the real names of this node's containers that have this name from Compose. */
+  listOwnNamed(name: string): readonly string[]
 }
 
 const keyOf = (route: ApiRoute): string => `${route.method} ${route.path}`
@@ -165,7 +177,7 @@ async function forwardContainer(ctx: RouteContext, route: ApiRoute, parts: Parts
  *
  * Names take precedence over id prefixes: a service can be called `db` while a container's id starts with `db`.
  *
- * @throws the error of `requireOneReplica` if `mustBeExact`
+ * @throws invalid-argument `not-a-replica` if `mustBeExact`
  */
 async function findTask(
   ctx: RouteContext,
@@ -179,28 +191,42 @@ async function findTask(
   // A task that has ended on this node may now run on another one.
   const isHere = task !== undefined && isRunning(task)
   const found = isHere ? undefined : await findElsewhere(remote, reference, match === 'beginning', ctx.signal)
-  const chosen = found ?? (task && { containerId: task.Id, taskId: task.Labels[TASK_LABEL] ?? '' })
-  if (mustBeExact && chosen !== undefined) requireOneReplica(reference, chosen)
-  if (found === undefined && task !== undefined) ctx.params = { ...ctx.params, id: task.Id }
-  return found
+  const own = task && toFoundContainer(task, reference, remote)
+  const chosen = found?.engine ? found : (own ?? found)
+  if (chosen === undefined) return undefined
+  // A few characters of an id could be a mistyped name, and the user cannot see the containers of other nodes.
+  const isShortId = chosen.isByIdPrefix === true && reference.length < SHORT_ID_LENGTH
+  if (mustBeExact && (chosen.isOfService || isShortId)) throw notOneReplica(reference)
+  if (chosen.engine) return { containerId: chosen.container, engine: chosen.engine }
+  ctx.params = { ...ctx.params, id: chosen.container }
+  return undefined
+}
+
+function toFoundContainer(
+  { Id, Labels }: ContainerSummary,
+  reference: string,
+  remote: RemoteContainers,
+): FoundContainer {
+  const namesService = [Labels['com.docker.swarm.service.name'], Labels['com.docker.swarm.service.id']].includes(
+    reference,
+  )
+  // A `container_name` may equal the name of its service.
+  const namesContainer = remote.listOwnNamed(reference).includes(Labels['com.docker.swarm.task.name'] ?? '')
+  return { container: Id, isOfService: namesService && !namesContainer, engine: undefined }
 }
 
 /**
- * Refuses a reference that has found a container only by its service. A user who stops it would believe that all
- * replicas are stopped.
- * @throws invalid-argument `not-a-replica`
+ * Creates the error for a reference that has found a container only by its service. A user who stops it would believe
+ * that all replicas are stopped.
  */
-export function requireOneReplica(reference: string, { containerId, taskId }: Omit<RemoteContainer, 'engine'>): void {
-  // Slots and the names of tasks contain a dot, and the names of services do not.
-  const isId = reference.length >= SHORT_ID_LENGTH && [containerId, taskId].some((id) => id.startsWith(reference))
-  if (isId || reference.includes('.')) return
+export function notOneReplica(reference: string): Error {
   const advice =
     'add its number to the name of the service, as in shop_web.1, or use "essaim stack stop", "start" or "restart"'
-  throw invalidArgument('not-a-replica', `${reference} does not name one replica; ${advice}`)
+  return invalidArgument('not-a-replica', `${reference} does not name one replica; ${advice}`)
 }
 
 /**
- * Finds a container on another node.
+ * Finds a container that this node's engine does not know by this reference.
  *
  * @param matchesLocalId true if the id of a local container starts with the reference. A remote container is then
  * returned only if it matches by name
@@ -210,10 +236,13 @@ async function findElsewhere(
   reference: string,
   matchesLocalId: boolean,
   signal: AbortSignal,
-): Promise<RemoteContainer | undefined> {
+): Promise<FoundContainer | undefined> {
   if (!matchesLocalId) return remote.find(reference, signal)
-  const found = await remote.find(reference, signal).catch(ignoreFailedRequest)
-  return found?.containerId.startsWith(reference) === true ? undefined : found
+  const found = await remote.find(reference, signal).catch((error: unknown) => {
+    if (hasCode(error, 'ambiguous-name')) throw error
+    return ignoreFailedRequest(error)
+  })
+  return found?.isByIdPrefix === true ? undefined : found
 }
 
 /**

@@ -29,6 +29,8 @@ interface CopyOptions {
   readonly archive: boolean
   readonly followLink: boolean
   readonly quiet: boolean
+  /** A file that is replaced in the container keeps its owner. */
+  readonly keepsOwners?: boolean
 }
 
 export const cp: CommandSpec = {
@@ -109,7 +111,11 @@ async function tar(args: readonly string[], io: { readonly input?: Readable }): 
   if (status !== 0) throw failedPrecondition('tar', errorText.trim() === '' ? 'tar failed' : errorText.trim())
 }
 
-async function copyOut(
+/**
+ * Copies a path of a container to this machine, or as an archive to standard output if the target is `-`.
+ * @throws failed-precondition `cp`, `tar`
+ */
+export async function copyOut(
   cli: Cli,
   container: string,
   path: string,
@@ -199,7 +205,11 @@ async function unpackFile(archive: Readable, stat: PathStat, target: string, own
   }
 }
 
-async function copyIn(
+/**
+ * Copies a path of this machine into a container, or the archive on standard input if the source is `-`.
+ * @throws failed-precondition `cp`, `tar`
+ */
+export async function copyIn(
   cli: Cli,
   source: string,
   container: string,
@@ -212,7 +222,7 @@ async function copyIn(
   const stat = await containerStat(client, container, resolved)
   const place =
     source === '-' ? streamPlace(container, resolved, stat) : localPlace(container, source, resolved, stat, how)
-  const query = { path: place.directory, noOverwriteDirNonDir: true, copyUIDGID: how.archive }
+  const query = { path: place.directory, noOverwriteDirNonDir: true, copyUIDGID: how.archive, keepOwners: how.keepsOwners }
   const stream = place.members ? packTar(place.members, { keepsOwners: true }) : cli.stdin
   await client.json('PUT', archivePath(container), { query, stream })
   if (place.members === undefined) return 0

@@ -120,7 +120,7 @@ export function createRoutes(parts: RouteParts): readonly ApiRoute[] {
     clock,
   })
   const resolver = createImageResolver(images, otherNodes(parts))
-  const containers = ownContainerRoutes(engine, clock, () => parts.agent.worker)
+  const containers = ownContainerRoutes(engine, clock, () => parts.agent.worker, parts.remote.listOwnNamed)
   return [
     ...systemRoutes(systemDeps(parts)),
     ...withClusterFields(withForwarding(containers, engine, parts.remote), control),
@@ -250,10 +250,11 @@ export function ownContainerRoutes(
   engine: ContainerEngine,
   clock: Clock,
   findWorker: () => NodeWorker | undefined,
+  listNamed?: RemoteContainers['listOwnNamed'],
 ): readonly ApiRoute[] {
   const commands = createContainerCommands(engine, findWorker)
   return [
-    ...containerRoutes(engine, { commands, pause: (ms, signal) => sleepUnlessAborted(clock, ms, signal) }),
+    ...containerRoutes(engine, { commands, listNamed, pause: (ms, signal) => sleepUnlessAborted(clock, ms, signal) }),
     ...execRoutes(engine),
     forwardRoute(engine),
   ]

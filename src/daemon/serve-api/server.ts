@@ -16,6 +16,7 @@ import type { DiskCollection } from '../disk/collection.ts'
 import { createRoutes, type RouteParts } from './api-routes.ts'
 import { createGitPart } from './git.ts'
 import { openListeners, type ApiListeners } from './listeners.ts'
+import { withComposeAdvice } from '../../api/routes/stock-compose.ts'
 
 interface ApiNeeds extends Omit<
   RouteParts,
@@ -53,7 +54,8 @@ export function createApi(basics: Basics, needs: ApiNeeds): NodePart {
   const guard = (route: ApiRoute): ApiRoute =>
     guardAgainstHungDisk({ clock: basics.clock, dataRoot: configuration.dataRoot, probes: needs.probes }, route)
   const ofFeatures = [...features, users].flatMap((part) => part.routes ?? []).map(guard)
-  const routes = [...ofFeatures, ...createRoutes(parts).map(guard)]
+  const ofEngine = createRoutes(parts).map((route) => withComposeAdvice(route, parts))
+  const routes = [...ofFeatures, ...ofEngine.map(guard)]
   let listeners: ApiListeners | undefined
   return {
     async start() {
@@ -79,6 +81,7 @@ function toRouteParts(basics: Basics, needs: ApiNeeds, warnings: RouteParts['war
       peers,
       identity: () => swarm.identity(),
       isManager: () => swarm.status().manager,
+      ownReplicas: () => needs.agent.worker?.replicas() ?? [],
     }),
     recordAction: (action, seconds) => metrics.recordAction(action, seconds),
     warnings,

@@ -179,6 +179,8 @@ export class AuditLog {
     if (/\/containers\/.*\/(exec|archive|forward|attach|stop|start|restart|kill)$/.test(key)) {
       const { tasks } = await control.listTasks({ filters: { _container: { values: [reference] } } }, signal)
       const [task, another] = tasks
+      // For a deployer, the same `container_name` may mean a container of its own stack.
+      if (task?.supervision?.containerName === reference) return reference
       return task && !another ? containerName(await control.getTask({ reference: task.id }, signal)) : reference
     }
     if (key.includes(' /nodes/{id}'))

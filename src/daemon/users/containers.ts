@@ -8,12 +8,13 @@ import type { ControlClient } from '../../api/control-client.ts'
 import { readBody } from '../../api/fields/index.ts'
 import type { ApiRoute, RouteContext } from '../../api/route.ts'
 import { containerSummaryFor } from '../../api/versions/containers.ts'
-import { PROCESS_COMMANDS, requireOneReplica } from '../../api/routes/remote-containers.ts'
+import { notOneReplica, PROCESS_COMMANDS, SHORT_ID_LENGTH } from '../../api/routes/remote-containers.ts'
 import { notFound } from '../../shared/base/errors.ts'
 import { ownerOf } from '../../shared/base/stack-labels.ts'
 import type { ContainerEngine } from '../../engine/contract.ts'
 import { containerName } from '../../shared/service-spec/templates.ts'
 import { hasProcess } from '../../shared/service-spec/process.ts'
+import { meansWholeService } from '../../shared/service-spec/compose-names.ts'
 
 /** Per user. The oldest is dropped first, and is then not found. */
 const MAX_EXECS = 256
@@ -100,13 +101,15 @@ export class TaskContainers {
   }
 }
 
-/** @throws permission-denied `not-granted`; the error of `requireOneReplica` */
-function requireReplica(user: StoredUser, reference: string, { id, status, supervision }: Task): void {
-  if (supervision === undefined)
+/** @throws permission-denied `not-granted`; invalid-argument `not-a-replica` */
+function requireReplica(user: StoredUser, reference: string, task: Task): void {
+  if (task.supervision === undefined)
     throw refusal(user, '', 'stop or start a container that is no replica of a release', {
       advice: 'use "essaim stack stop"',
     })
-  requireOneReplica(reference, { taskId: id, containerId: status?.container?.containerId ?? '' })
+  const isShortId =
+    reference.length < SHORT_ID_LENGTH && task.status?.container?.containerId.startsWith(reference) === true
+  if (isShortId || meansWholeService(task, reference)) throw notOneReplica(reference)
 }
 
 const isOwn = (user: StoredUser, task: Task): boolean =>

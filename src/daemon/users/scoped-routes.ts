@@ -32,6 +32,7 @@ import { createConfigFinder } from '../serve-api/image-resolver.ts'
 import { TaskContainers } from './containers.ts'
 import type { UserNeeds } from './contract.ts'
 import { UserImages } from './images.ts'
+import { withComposeAdvice } from '../../api/routes/stock-compose.ts'
 
 /** The handlers of these paths check `ctx.user`, as the handlers of a `NodePart` do. */
 const SELF_CHECKING_PATHS = ['/http/trace', '/http/errors/{stack}']
@@ -98,7 +99,7 @@ export class ScopedRoutes {
       ...swarmVolumesAsLocal({ control, clock }),
       ...this.#images.routes(user, control),
       ...this.#containers.routes(user, control, route),
-    ]
+    ].map((each) => withComposeAdvice(each, { control }))
   }
 }
 

@@ -14,6 +14,8 @@ import { accountsOf } from './running-root.ts'
 export interface PutOptions {
   readonly noOverwriteDirNonDir: boolean
   readonly copyUidGid: boolean
+  /** See `ExtractIntoOptions`. */
+  readonly keepsOwners: boolean
 }
 
 export interface Copy {
@@ -67,13 +69,13 @@ export async function putArchive(
   context: EngineContext,
   copy: Copy,
   upload: Readable,
-  { noOverwriteDirNonDir, copyUidGid }: PutOptions,
+  { noOverwriteDirNonDir, copyUidGid, keepsOwners }: PutOptions,
 ): Promise<void> {
   using held = await holdView(context, copy.container, copy.path)
   if (!held.writable) throw permissionDenied('read-only', 'container rootfs is marked read-only')
   const owner = copyUidGid ? await resolveOwner(context, copy) : undefined
   const { request, options } = createJob(context, copy, held)
-  await runFileJob('putArchive', { ...request, owner, noOverwriteDirNonDir }, { ...options, upload })
+  await runFileJob('putArchive', { ...request, owner, noOverwriteDirNonDir, keepsOwners }, { ...options, upload })
   context.events.container(copy.container, 'extract-to-dir')
 }
 

@@ -32,7 +32,8 @@ import { containIfNew } from '../stack-settings.ts'
 import type { ObjectKind, ReadView, Store, WriteView } from '../store/contract.ts'
 import { redactTask } from './redact.ts'
 import { find, findTask } from './references.ts'
-import { tasksOfContainer } from './tasks.ts'
+import { tasksOfContainer } from './container-references.ts'
+import { findPublicContainerName } from '../../shared/service-spec/compose-names.ts'
 
 type UserCaller = Extract<RpcCaller, { kind: 'user' }>
 
@@ -275,7 +276,13 @@ function authorizeWebhook(deployer: Deployer, view: ReadView, { reference }: Web
 /** If several tasks match, chooses the lowest slot, and its newest task. */
 function findContainer(deployer: Deployer, view: ReadView, { reference, enters }: FindContainerRequest): Task {
   const containerOf = (task: Task): string => task.status?.container?.containerId ?? ''
-  const tasks = tasksOfContainer(visibleView(view, deployer.user), reference).filter((each) => containerOf(each) !== '')
+  const acceptsName = ({ id }: Service): boolean => {
+    // The user's view hides the label that marks a delegated stack.
+    const spec = view.get('service', id)?.spec
+    return mayDeploy(deployer.user, ownerOf(spec?.annotations?.labels)) || findPublicContainerName(spec) !== undefined
+  }
+  const matches = tasksOfContainer(visibleView(view, deployer.user), reference, acceptsName)
+  const tasks = matches.filter((each) => containerOf(each) !== '')
   const [task] = tasks.sort((a, b) => a.slot - b.slot || (b.meta?.createdAtMs ?? 0) - (a.meta?.createdAtMs ?? 0))
   if (task === undefined) throw notFound('no-such-container', `No such container: ${reference}`)
   if (tasks.length > 1 && tasks.every((each) => containerOf(each).startsWith(reference)))

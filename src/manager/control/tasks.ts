@@ -5,17 +5,14 @@ import { invalidArgument } from '../../shared/base/errors.ts'
 import { containerName } from '../../shared/service-spec/templates.ts'
 import { isTaskDirty } from '../task-rules/dirty.ts'
 import type { ReadView } from '../store/contract.ts'
-import { isStoppedTask } from '../../shared/service-spec/stops.ts'
 import { withVolumeNotice } from '../volumes/status.ts'
+import { tasksOfContainer } from './container-references.ts'
 import { ListFilters } from './filters.ts'
 import type { ControlParts } from './parts.ts'
 import { redactTask, redactTaskSpec } from './redact.ts'
 import { find, findTask } from './references.ts'
 
 const FILTER_KEYS = ['id', 'name', 'label', 'service', 'node', 'desired-state', '_up-to-date', '_container', 'runtime']
-
-/** Matches `web.1`. Names of services contain no dots. */
-const SLOT = /^([^.]+)\.([1-9]\d{0,9})$/
 
 export function taskHandlers({ store }: ControlParts) {
   return {
@@ -70,38 +67,6 @@ function* matchingTasks(view: ReadView, filters: ListFilters): Generator<Task> {
     if (upToDate && !isUpToDate(view, task)) continue
     yield withVolumeNotice(view, task)
   }
-}
-
-/**
- * Returns the tasks that a reference to a container may mean. It may be the container's name or id, the task's id, a
- * slot (`web.1`), or a service name. The beginning of an id may match several.
- */
-export function tasksOfContainer(view: ReadView, reference: string): readonly Task[] {
-  const named = view.get('task', reference.slice(reference.lastIndexOf('.') + 1))
-  if (named !== undefined && (named.id === reference || containerName(named) === reference)) return [named]
-  const [, serviceName = '', slot = ''] = SLOT.exec(reference) ?? []
-  const [service] = slot === '' ? [] : view.byName('service', serviceName)
-  if (service !== undefined) return selectCurrent([...view.tasks({ serviceId: service.id, slot: Number(slot) })])
-  const whole = view.get('service', reference) ?? view.byName('service', reference)[0]
-  if (whole !== undefined) return selectCurrent([...view.tasks({ serviceId: whole.id })])
-  // `service ps` shows this much of an id. A shorter prefix could be meant as a name.
-  const begun = reference.length >= 12 ? view.byIdPrefix('task', reference, 1) : []
-  if (begun.length > 0 || !/^[0-9a-f]{1,64}$/.test(reference)) return begun
-  // There is no index of container ids, because such requests are rare.
-  return [...view.list('task')].filter((task) => task.status?.container?.containerId.startsWith(reference) === true)
-}
-
-/** Returns the tasks that have the containers of replicas. Those that have ended count only if there is no other. */
-function selectCurrent(tasks: readonly Task[]): readonly Task[] {
-  const alive = tasks.filter(isAlive)
-  return alive.length > 0 ? alive : tasks.filter(({ isRevivable }) => isRevivable)
-}
-
-function isAlive(task: Task): boolean {
-  const { state, process } = task.status ?? {}
-  // A replica is also READY between a stop and the report of its start.
-  const isBetweenRuns = state === TaskState.READY && process !== undefined && task.desiredState <= TaskState.RUNNING
-  return state === TaskState.RUNNING || state === TaskState.STARTING || isBetweenRuns || isStoppedTask(task)
 }
 
 /** Yields the tasks from the index with the fewest candidates for the filters. */

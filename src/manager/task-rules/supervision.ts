@@ -14,6 +14,7 @@ import type { ReadView } from '../store/index.ts'
 import { runsDatabase, writableMounts } from '../volumes/index.ts'
 import { findChosenCondition, hasServerTraits, mayFinish } from './setup.ts'
 import { stateOf } from './task-life.ts'
+import { findPublicContainerName } from '../../shared/service-spec/compose-names.ts'
 
 /** How long an update waits for a task's first passed check, unless the check's own times are longer. */
 const HEALTH_DEADLINE_MS = 5 * 60_000
@@ -28,13 +29,20 @@ export function findSupervision(view: ReadView, service: Service | undefined): S
   const cached = known.get(service)
   if (cached?.index === view.index) return cached.supervision
   const condition = findChosenCondition(service.spec)
+  const containerName = hasSeveralSlots(service) ? undefined : findPublicContainerName(service.spec)
   const supervision = {
     condition,
     isServer: condition === undefined ? !mayFinish(view, service) : hasServerTraits(view, service),
     restartsUnhealthy: hasRestartPolicy(service) || isStatelessRoute(view, service),
+    ...(containerName !== undefined && { containerName }),
   }
   known.set(service, { index: view.index, supervision })
   return supervision
+}
+
+function hasSeveralSlots({ spec }: Service): boolean {
+  const mode = spec?.mode?.mode
+  return mode?.$case === 'replicated' && mode.value.replicas > 1
 }
 
 /** A spec of 0.4.0 does not name its keys, but only `deploy.restart_policy` has a delay or a window. */

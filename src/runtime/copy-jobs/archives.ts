@@ -198,6 +198,8 @@ function kernelDevices({ rootFd }: OpenView): readonly number[] {
 
 export interface PutRequest extends CopyRequest {
   readonly noOverwriteDirNonDir: boolean
+  /** See `ExtractIntoOptions`. */
+  readonly keepsOwners: boolean
   /** Owner of all new files, as the container sees it. By default, the owners in the archive apply. */
   readonly owner: Owner | undefined
 }
@@ -211,12 +213,13 @@ export async function putArchive(
   request: PutRequest & { readonly target: string },
   { upload, makeNode }: JobParts,
 ): Promise<void> {
-  const { path, reference, ids, owner, noOverwriteDirNonDir } = request
+  const { path, reference, ids, owner, noOverwriteDirNonDir, keepsOwners } = request
   using opened = open(request.target, request)
   try {
     closeSync(openTarget(opened, path, reference))
     await extractInto(upload, (directory) => opened.links.open(directory, OPEN_DIRECTORY), toBytes(opened.path), {
       noOverwriteDirNonDir,
+      keepsOwners,
       makeNode,
       owner: (source) => (ids ? ownerOnHost(fitOwner(owner ?? source, ids), ids) : (owner ?? source)),
     })

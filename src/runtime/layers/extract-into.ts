@@ -34,11 +34,14 @@ export interface ExtractIntoOptions {
   readonly owner: (source: Owner) => Owner
   /** Fails instead of replacing a directory with a non-directory, or a non-directory with a directory. */
   readonly noOverwriteDirNonDir: boolean
+  /** A file that replaces a file gets that file's owner, and an existing directory keeps its owner. */
+  readonly keepsOwners?: boolean
   /** By default, this process creates pipes and devices itself. */
   readonly makeNode?: NodeMaker
 }
 
 const { O_WRONLY, O_CREAT, O_EXCL, O_NOFOLLOW, S_IFMT, S_IFLNK, S_IFCHR, S_IFBLK, S_IFIFO } = constants
+const SET_ID_BITS = 0o6000
 const MAX_ENTRIES = 10_000_000
 /** The names and attributes of directories stay in memory until the end. One header can have a megabyte of them. */
 const MAX_DIRECTORY_BYTES = 64 << 20
@@ -82,11 +85,15 @@ interface Attributes {
   readonly isLink: boolean
   readonly mode: number
   readonly details: TarDetails
+  /** Takes precedence over the owner in `details`. */
+  readonly keptOwner: Owner | undefined
 }
 
-const attributesOf = (header: TarHeader): Attributes => ({
+const attributesOf = (header: TarHeader, keptOwner: Owner | undefined): Attributes => ({
   isLink: header.type === 'symlink',
-  mode: header.mode,
+  // A program must not gain the privileges of an owner that the archive has not named.
+  mode: keptOwner && header.type === 'file' ? header.mode & ~SET_ID_BITS : header.mode,
+  keptOwner,
   details: header.details(),
 })
 
@@ -125,8 +132,9 @@ class EntryWriter {
         await this.#make(this.#directories.open(parents), name, header)
       } catch (error) {
         if (systemErrorCode(error) !== 'EEXIST') throw error
+        const keptOwner = this.#findKeptOwner(parents, name, header)
         await this.#clear(parents, name)
-        await this.#make(this.#directories.open(parents), name, header)
+        await this.#make(this.#directories.open(parents), name, header, keptOwner)
       }
     }
   }
@@ -164,7 +172,16 @@ class EntryWriter {
     if (this.#steps % ENTRIES_PER_BATCH === 0) await setImmediate()
   }
 
+  #findKeptOwner(parents: readonly string[], name: string, { type }: TarHeader): Owner | undefined {
+    if (this.#options.keepsOwners !== true) return undefined
+    const present = lstatSync(within(this.#directories.open(parents), name), { throwIfNoEntry: false })
+    if (present === undefined) return undefined
+    const isSameType = type === 'directory' ? present.isDirectory() : type === 'file' && present.isFile()
+    return isSameType ? { uid: present.uid, gid: present.gid } : undefined
+  }
+
   async #makeDirectory(parents: readonly string[], name: string, header: TarHeader): Promise<void> {
+    const keptOwner = this.#findKeptOwner(parents, name, header)
     const present = lstatSync(within(this.#directories.open(parents), name), { throwIfNoEntry: false })
     if (present?.isDirectory() === false && this.#options.noOverwriteDirNonDir)
       throw invalidArgument('overwrite-refused', `cannot overwrite non-directory "${toText(name)}" with directory`)
@@ -173,7 +190,7 @@ class EntryWriter {
       mkdirSync(target, 0o700)
       lchownSync(target, this.#root.uid, this.#root.gid)
     }
-    const attributes = attributesOf(header)
+    const attributes = attributesOf(header, keptOwner)
     this.#memory.spend(header.path.length + estimateBytes(attributes.details))
     this.#directories.list(name, attributes)
   }
@@ -190,15 +207,17 @@ class EntryWriter {
     return target
   }
 
-  async #make(directory: number, name: string, header: TarHeader): Promise<void> {
+  async #make(directory: number, name: string, header: TarHeader, keptOwner?: Owner): Promise<void> {
     const target = within(directory, name)
-    const attributes = attributesOf(header)
+    const attributes = attributesOf(header, keptOwner)
     const { typeFlag, sparse, device } = attributes.details
     if (sparse !== undefined) throw badArchive(header.path, 'sparse files are not supported: pack it without --sparse')
     if (header.type === 'file') {
       const fd = openSync(target, O_WRONLY | O_CREAT | O_EXCL | O_NOFOLLOW, 0o600)
       this.#file = { fd, writer: new FileWriter(fd), attributes }
-      ON_FILE.chown(fd, this.#root.uid, this.#root.gid)
+      // If this copy is interrupted, the next attempt must still find the owner to keep.
+      const { uid, gid } = keptOwner ?? this.#root
+      ON_FILE.chown(fd, uid, gid)
       return
     }
     const kind = { 2: S_IFLNK, 3: S_IFCHR, 4: S_IFBLK, 6: S_IFIFO }[typeFlag]
@@ -228,9 +247,9 @@ class EntryWriter {
     }
   }
 
-  #setAttributes(fd: number, { isLink, mode, details }: Attributes, calls: typeof ON_FILE): void {
+  #setAttributes(fd: number, { isLink, mode, details, keptOwner }: Attributes, calls: typeof ON_FILE): void {
     const { uid, gid, mtime, attributes } = details
-    const owner = this.#options.owner({ uid, gid })
+    const owner = keptOwner ?? this.#options.owner({ uid, gid })
     calls.chown(fd, owner.uid, owner.gid)
     if (!isLink) {
       // After the owner: changing the owner clears the setuid bit and capabilities.

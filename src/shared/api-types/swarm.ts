@@ -249,13 +249,14 @@ export interface ServiceAutomation {
   readonly ImageUpdateStatus?: { readonly Message: string }
 }
 
-/** What a Compose file says about restarts, and a spec cannot tell from a default. */
+/** What a Compose file says, and a spec cannot tell from a default. */
 export interface ComposeKeys {
   /** `restart: "no"`. */
   readonly NeverRestarts: boolean
   /** `deploy.restart_policy`, rather than `restart`. */
   readonly HasRestartPolicy: boolean
   readonly HasReplicas: boolean
+  readonly ContainerName?: string
 }
 
 export interface Service extends ObjectMeta, ServiceAutomation {

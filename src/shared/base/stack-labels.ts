@@ -3,7 +3,7 @@
 export const STACK_LABEL = 'com.docker.stack.namespace'
 /** The image of a stack's service as its file names it. */
 export const IMAGE_LABEL = 'com.docker.stack.image'
-const COMPOSE_LABEL = 'com.docker.compose.project'
+export const COMPOSE_LABEL = 'com.docker.compose.project'
 
 /** Returns the name of an object's stack or Compose project, or ''. */
 export function stackOf(labels: Readonly<Record<string, string>> | undefined): string {

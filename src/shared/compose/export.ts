@@ -93,7 +93,8 @@ export function formatStack(
     // `spec` has lost its defaults, and so a policy that always restarts.
     const stored = specs.find(({ Name }) => Name === spec.Name) ?? spec
     const written = keys ? withComposeKeys(service, stored, keys) : service
-    return [key, given<WrittenService>({ ...written, profiles, [PATCH_KEY]: patch })] as const
+    const container_name = keys?.ContainerName
+    return [key, given<WrittenService>({ ...written, container_name, profiles, [PATCH_KEY]: patch })] as const
   })
   const notes = [`The stack ${stack}, as it runs. Its variables may contain passwords.`, ...listNotes(entries, top)]
   return formatComposeFile({ services: Object.fromEntries(entries), ...compact(top) }, notes)

@@ -37,7 +37,7 @@ const networkMode: Rewrite = (service, name, { refuse, warn }) => {
 }
 
 /** Other services reach a container by its `container_name`, and by the names that their `links` give it. */
-const otherNames: Rewrite = (service, name, { file, services, stack, running }) => {
+const otherNames: Rewrite = (service, name, { file, services, stack, running, report }) => {
   if (service.network_mode) return undefined
   const allLinks = [...services.values()].flatMap((other) => other.links ?? [])
   const linkAliases = allLinks.filter((link) => link.service === name).map(({ alias }) => alias)
@@ -53,6 +53,14 @@ const otherNames: Rewrite = (service, name, { file, services, stack, running }) 
   }
   const networks = mapValues(networksOf(service), (settings, key) => {
     const added = aliasesOn(key)
+    const network = nameOf('networks', key, file.project.networks.get(key) ?? {}, stack).name
+    const alias = aliases.find((each) => each === service.container_name)
+    const resolving = [...added, ...(settings.aliases ?? []), service.hostname]
+    if (alias !== undefined && !resolving.includes(alias) && !NODE_NETWORKS.includes(network))
+      report(
+        { kind: 'unresolved-container-name', service: name, alias, network, key },
+        `services.${name}.container_name`,
+      )
     if (added.length === 0) return settings
     return { ...settings, aliases: [...new Set([...(settings.aliases ?? []), ...added])] }
   })

@@ -368,6 +368,7 @@ function toService(conversion: Conversion, stack: Stack, prepared: Prepared): Re
     ...(service.restart === 'no' && { MayExit: true }),
     ...(service.deploy?.restart_policy !== undefined && { HasRestartPolicy: true }),
     ...(service.deploy?.replicas !== undefined && { HasReplicas: true }),
+    ...(service.container_name && { ContainerName: service.container_name }),
     ...(shipped.length > 0 && { Shipped: shipped.map(([path]) => path) }),
   }
 }

@@ -98,6 +98,11 @@ export class TaskSet {
     this.#retries.set(taskId, timer)
   }
 
+  /** Returns the tasks that can be stopped and started now. */
+  replicas(): readonly Task[] {
+    return [...this.#runners.values()].filter(({ replica }) => replica !== undefined).map(({ task }) => task)
+  }
+
   /** Returns the number of tasks that have not ended. */
   liveCount(): number {
     let count = 0

@@ -222,3 +222,21 @@ test('an archive that is not read to its end leaves nothing open', async () => {
     assert.deepEqual(readdirSync('/proc/self/fd'), before)
   }
 })
+
+test('with keepsOwners, replaced files and existing directories keep their owners, but links pass on none', async () => {
+  const directory = mkdtempSync(join(root, 'owners-'))
+  shell(
+    `mkdir -p source/conf container/conf
+     touch source/conf/replaced source/conf/added source/conf/link container/conf/replaced
+     ln -s replaced container/conf/link
+     chown -hR 501:20 source; chown -hR 991:992 container
+     chmod -R 750 source; chmod 4750 source/conf/replaced`,
+    directory,
+  )
+  const archive = execFileSync('tar', ['-c', '-C', 'source', 'conf'], { cwd: directory })
+  await unpack(Readable.from([archive]), join(directory, 'container'), '/', { keepsOwners: true })
+  assert.equal(
+    shell('stat -c "%n %u:%g %a" . *', join(directory, 'container/conf')),
+    '. 991:992 750\nadded 501:20 750\nlink 501:20 750\nreplaced 991:992 750\n',
+  )
+})

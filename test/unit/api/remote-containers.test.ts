@@ -31,7 +31,7 @@ test("another node cannot serve a web page from this node's API", async (t) => {
       inspectBriefly: () => Promise.reject(notFound('no-such-container', 'not here')),
       list: () => Promise.resolve([]),
     },
-    { find: () => Promise.resolve({ taskId: 'task', containerId: 'c', engine: { ask } }) },
+    { find: () => Promise.resolve({ container: 'c', isOfService: false, engine: { ask } }), listOwnNamed: () => [] },
   )
   const api = createApiServer({ routes, logger: silentLogger }, { version: '1' })
   const server = createServer(api.httpOptions)

@@ -80,13 +80,14 @@ describe('containers of tasks on another node', () => {
   async function ask(who: string, request: Partial<RemoteRequest>): Promise<RemoteResponse> {
     const task = Task.fromPartial({ id: 'task1', nodeId: 'worker', status: { container: { containerId: CONTAINER } } })
     const found = await taskContainers({
-      control: { listTasks: () => Promise.resolve({ tasks: [task], specs: [], specOf: [] }) },
+      control: { listTasks: () => Promise.resolve({ tasks: [task], specs: [], specOf: [] }), getTask: () => Promise.resolve(task) },
+      ownReplicas: () => [],
       peers: nodes.get(who)!,
       identity: () => cluster.identity(who),
       isManager: () => true,
     }).find('web.1', AbortSignal.timeout(60_000))
-    assert.equal(found?.containerId, CONTAINER)
-    return found.engine.ask({
+    assert.equal(found?.container, CONTAINER)
+    return found.engine!.ask({
       method: 'GET',
       path: `/v1.50/containers/${CONTAINER}/json`,
       headers: {},

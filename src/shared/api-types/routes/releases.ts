@@ -201,6 +201,8 @@ export const ReleaseService = z.object({
   HasReplicas: z.optional(z.boolean()),
   /** Its tasks are replaced even if nothing has changed. Their volumes stay. */
   Recreate: z.optional(FLAG),
+  /** Compose's `container_name`, by which the routes for containers find the replica. It has no effect on a job. */
+  ContainerName: z.optional(z.string().check(z.maxLength(255))),
   /** Files and directories of the project, which the tasks get as read-only mounts. */
   Shipped: z.optional(z.array(ShippedPath).check(z.maxLength(MAX_SHIPPED_PATHS))),
 })

@@ -86,6 +86,13 @@ export const ROUTE_EFFECTS = {
       'stays a bridge, which connects only tasks on the same node; give it another name to get an overlay',
   }),
 
+  'unresolved-container-name': defineEffect<{ service: string; alias: string; network: string; key: string }>({
+    risk: 'interruption',
+    describe: ({ service, alias, network, key }) =>
+      `${alias} will not resolve on the external network ${network}; if containers there use this name, ` +
+      `write "${key}: {aliases: [${alias}]}" under services.${service}.networks`,
+  }),
+
   'kept-network-labels': defineEffect<{ network: string; differences: readonly string[] }>({
     risk: 'not-applied',
     describe: ({ network, differences }) => `network ${network} keeps its labels: ${differences.join('; ')}`,

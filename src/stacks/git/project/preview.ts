@@ -92,7 +92,8 @@ export function toPreviewRequest(whole: ReleaseRequest, preview: Preview): Relea
   const hosts = new PreviewHosts(preview.label, preview.domain, preview.otherLabels)
   const kept = sortAsInFile(request.Services, preview.services).filter((service) => !runsOnlyBySchedule(service))
   const directories = nameDirectories(preview.stack, kept)
-  const Services = kept.map(({ DependsOn, PreStart, ...service }) => ({
+  // A `container_name` keeps meaning the container of production.
+  const Services = kept.map(({ DependsOn, PreStart, ContainerName: _, ...service }) => ({
     ...service,
     Spec: toPreviewSpec({ ...service.Spec, Name: fit(String(service.Spec['Name'])) }, preview, hosts, directories),
     ...(PreStart && { PreStart: PreStart.map((spec) => toPreviewSpec(spec, preview, hosts, directories)) }),
