@@ -32,6 +32,8 @@ Streams (attach, exec, wait, events, logs, stats, archives, images) cannot use t
 Attach, exec, \`/session\` and \`/grpc\` hijack the connection after the request, as dockerd does: with \`101 UPGRADED\` for clients that
 send \`Upgrade\`, with \`200 OK\` for others.
 
+\`PUT /containers/{id}/archive\` also accepts \`keepOwners=1\`: replaced files and existing directories then keep their owners.
+
 The tables below list the fields of each request. Names are case-insensitive, and types are checked. As in dockerd, unknown fields and
 fields of later API versions are ignored. Setting a refused field causes an error that names it. One test
 checks the effects in each table, except where a row names another.

@@ -16,9 +16,16 @@ function createServer(identity: string, node: string, container_name: string) {
 }
 
 const SHOP = {
-  init: { image: 'base:1', deploy: { placement: { constraints: ['node.hostname==w1'] } }, command: ['echo', 'migrated'] },
+  init: {
+    image: 'base:1',
+    deploy: { placement: { constraints: ['node.hostname==w1'] } },
+    command: ['echo', 'migrated'],
+  },
   db: { ...createServer('db', 'w1', 'postgres'), volumes: ['data:/data'] },
-  web: { ...createServer('web', 'm1', 'shop_web'), depends_on: { init: { condition: 'service_completed_successfully' } } },
+  web: {
+    ...createServer('web', 'm1', 'shop_web'),
+    depends_on: { init: { condition: 'service_completed_successfully' } },
+  },
 }
 
 let cluster: TestCluster

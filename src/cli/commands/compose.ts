@@ -1,6 +1,7 @@
 /** The commands `essaim compose …`: Docker Compose's command line, as a thin layer over `essaim stack`. */
 import type { GroupSpec } from '../command.ts'
 import { config } from '../compose/config.ts'
+import { cp } from '../compose/cp.ts'
 import { exec } from '../compose/exec.ts'
 import { logs } from '../compose/logs.ts'
 import { PROJECT_FLAGS } from '../compose/project.ts'
@@ -14,7 +15,7 @@ const compose: GroupSpec = {
   name: 'compose',
   help: "Manage a project's stack with the commands of Docker Compose",
   options: PROJECT_FLAGS,
-  commands: [config, exec, kill, logs, ps, pull, restart, start, stop, version].map(withCommonAdvice),
+  commands: [config, cp, exec, kill, logs, ps, pull, restart, start, stop, version].map(withCommonAdvice),
   unsupported: UNSUPPORTED,
 }
 

@@ -222,7 +222,12 @@ export async function copyIn(
   const stat = await containerStat(client, container, resolved)
   const place =
     source === '-' ? streamPlace(container, resolved, stat) : localPlace(container, source, resolved, stat, how)
-  const query = { path: place.directory, noOverwriteDirNonDir: true, copyUIDGID: how.archive, keepOwners: how.keepsOwners }
+  const query = {
+    path: place.directory,
+    noOverwriteDirNonDir: true,
+    copyUIDGID: how.archive,
+    keepOwners: how.keepsOwners,
+  }
   const stream = place.members ? packTar(place.members, { keepsOwners: true }) : cli.stdin
   await client.json('PUT', archivePath(container), { query, stream })
   if (place.members === undefined) return 0

@@ -80,7 +80,10 @@ describe('containers of tasks on another node', () => {
   async function ask(who: string, request: Partial<RemoteRequest>): Promise<RemoteResponse> {
     const task = Task.fromPartial({ id: 'task1', nodeId: 'worker', status: { container: { containerId: CONTAINER } } })
     const found = await taskContainers({
-      control: { listTasks: () => Promise.resolve({ tasks: [task], specs: [], specOf: [] }), getTask: () => Promise.resolve(task) },
+      control: {
+        listTasks: () => Promise.resolve({ tasks: [task], specs: [], specOf: [] }),
+        getTask: () => Promise.resolve(task),
+      },
       ownReplicas: () => [],
       peers: nodes.get(who)!,
       identity: () => cluster.identity(who),

@@ -87,7 +87,12 @@ async function createFinder(services: Readonly<Record<string, Sketch>>): Promise
       }
     }
   })
-  return (reference) => store.view((view) => tasksOfContainer(view, reference).map(({ serviceId, slot }) => `${serviceId}.${slot}`).join())
+  return (reference) =>
+    store.view((view) =>
+      tasksOfContainer(view, reference)
+        .map(({ serviceId, slot }) => `${serviceId}.${slot}`)
+        .join(),
+    )
 }
 
 test('a replica is found by its names from Compose, also after it has ended', async () => {
