@@ -5773,6 +5773,10 @@ components:
         Recreate:
           description: Its tasks are replaced even if nothing has changed. Their volumes stay.
           type: boolean
+        ContainerName:
+          description: Compose's `container_name`, by which the routes for containers find the replica. It has no effect on a job.
+          type: string
+          maxLength: 255
         Shipped:
           description: Files and directories of the project, which the tasks get as read-only mounts.
           maxItems: 100

@@ -874,6 +874,8 @@ export interface ServiceSpec_ComposeKeys {
   readonly hasRestartPolicy: boolean;
   /** `deploy.replicas`. */
   readonly hasReplicas: boolean;
+  /** `container_name`, by which commands find the replica. */
+  readonly containerName?: string | undefined;
 }
 
 export interface SpecAuthors {
@@ -1753,6 +1755,8 @@ export interface Supervision {
   readonly isServer: boolean;
   /** The node restarts a container that has been healthy, and then fails its check. */
   readonly restartsUnhealthy: boolean;
+  /** The `container_name`, if it is valid for all users. With it, the node finds the replica without a manager. */
+  readonly containerName?: string | undefined;
 }
 
 export interface ProcessStatus {
@@ -7529,7 +7533,7 @@ export const ServiceSpec = {
 };
 
 function createBaseServiceSpec_ComposeKeys(): ServiceSpec_ComposeKeys {
-  return { neverRestarts: false, hasRestartPolicy: false, hasReplicas: false };
+  return { neverRestarts: false, hasRestartPolicy: false, hasReplicas: false, containerName: undefined };
 }
 
 export const ServiceSpec_ComposeKeys = {
@@ -7542,6 +7546,9 @@ export const ServiceSpec_ComposeKeys = {
     }
     if (message.hasReplicas !== false) {
       writer.uint32(24).bool(message.hasReplicas);
+    }
+    if (message.containerName !== undefined) {
+      writer.uint32(3682).string(message.containerName);
     }
     return writer;
   },
@@ -7574,6 +7581,13 @@ export const ServiceSpec_ComposeKeys = {
 
           message.hasReplicas = reader.bool();
           continue;
+        case 460:
+          if (tag !== 3682) {
+            break;
+          }
+
+          message.containerName = reader.string();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -7591,6 +7605,7 @@ export const ServiceSpec_ComposeKeys = {
     message.neverRestarts = object.neverRestarts ?? false;
     message.hasRestartPolicy = object.hasRestartPolicy ?? false;
     message.hasReplicas = object.hasReplicas ?? false;
+    message.containerName = object.containerName ?? undefined;
     return message;
   },
 };
@@ -13696,7 +13711,7 @@ export const TaskStatus = {
 };
 
 function createBaseSupervision(): Supervision {
-  return { condition: undefined, isServer: false, restartsUnhealthy: false };
+  return { condition: undefined, isServer: false, restartsUnhealthy: false, containerName: undefined };
 }
 
 export const Supervision = {
@@ -13709,6 +13724,9 @@ export const Supervision = {
     }
     if (message.restartsUnhealthy !== false) {
       writer.uint32(24).bool(message.restartsUnhealthy);
+    }
+    if (message.containerName !== undefined) {
+      writer.uint32(3682).string(message.containerName);
     }
     return writer;
   },
@@ -13741,6 +13759,13 @@ export const Supervision = {
 
           message.restartsUnhealthy = reader.bool();
           continue;
+        case 460:
+          if (tag !== 3682) {
+            break;
+          }
+
+          message.containerName = reader.string();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -13758,6 +13783,7 @@ export const Supervision = {
     message.condition = object.condition ?? undefined;
     message.isServer = object.isServer ?? false;
     message.restartsUnhealthy = object.restartsUnhealthy ?? false;
+    message.containerName = object.containerName ?? undefined;
     return message;
   },
 };

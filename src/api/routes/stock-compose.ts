@@ -32,7 +32,7 @@ interface Parts {
   readonly engine?: Pick<ContainerEngine, 'list'>
 }
 
-/** Returns the route. It answers conflict `project-is-stack` if Compose asks about a stack without containers of its own. */
+/** Returns the route. It answers conflict `project-is-stack` if Compose asks about a stack. */
 export function withComposeAdvice(route: ApiRoute, parts: Parts): ApiRoute {
   if (!GUARDED.has(`${route.method} ${route.path}`)) return route
   return {

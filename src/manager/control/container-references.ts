@@ -98,7 +98,7 @@ function findByComposeName(view: ReadView, name: string, acceptsName: NameCheck)
   return current
 }
 
-/** Returns the tasks of the replica with this number. The replicas of a global service count in the order of node ids. */
+/** Returns the tasks of the replica with this number. Global replicas count in the order of their nodes' ids. */
 function selectReplica({ spec }: Service, tasks: readonly Task[], number: number): readonly Task[] {
   if (spec?.mode?.mode?.$case.startsWith('global')) {
     const nodeIds = new Set(tasks.filter(shouldRun).map(({ nodeId }) => nodeId))
