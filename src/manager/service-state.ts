@@ -86,3 +86,13 @@ export function listOneOffTasks(view: ReadView, stack?: string): readonly OneOff
 export function withComposeKeys(spec: ServiceSpec, composeKeys: ServiceSpec['composeKeys']): ServiceSpec {
   return spec.composeKeys === composeKeys ? spec : { ...spec, composeKeys }
 }
+
+/** Returns true if a client has sent the second spec with `--force`, or with Ansible's `force_update`. */
+export function isForcedUpdate(before: ServiceSpec | undefined, after: ServiceSpec | undefined): boolean {
+  const earlier = before?.task?.forceUpdate ?? 0
+  const sent = after?.task?.forceUpdate ?? 0
+  // Docker's client counts up, so a lower count comes from an old copy of the spec. Ansible sends the digits of
+  // the time. Their number varies, so a later value may be lower.
+  const isTimestamp = sent > 2 ** 32
+  return isTimestamp ? sent !== earlier : sent > earlier
+}

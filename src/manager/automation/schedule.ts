@@ -4,7 +4,7 @@
  */
 import { MAX_CONCURRENT_RUNS } from '../../shared/base/cluster-defaults.ts'
 import { TaskState, type ScheduleStatus, type Service, type Task } from '../../../proto/gen/objects.ts'
-import { effectiveMode, isAutomationPaused, nextSpecVersion } from '../service-state.ts'
+import { effectiveMode, isAutomationPaused, nextSpecVersion, isForcedUpdate } from '../service-state.ts'
 import type { ReadView } from '../store/index.ts'
 import { parsePolicies } from './policy.ts'
 import { isUpdating, PolicyLoop, type Decide, type PolicyLoopComponents } from './policy-loop.ts'
@@ -44,12 +44,7 @@ export class ScheduleLoop extends PolicyLoop {
  */
 export function withForcedRun(before: Service, service: Service, view: ReadView, nowMs: number): Service {
   const policy = parsePolicies(service.spec).schedule
-  const earlier = before.spec?.task?.forceUpdate ?? 0
-  const sent = service.spec?.task?.forceUpdate ?? 0
-  // Docker's client counts up, so a lower count comes from an old copy of the spec. Ansible sends the digits of
-  // the time. Their number varies, so a later value may be lower.
-  const isTimestamp = sent > 2 ** 32
-  const isForced = isTimestamp ? sent !== earlier : sent > earlier
+  const isForced = isForcedUpdate(before.spec, service.spec)
   const isOwn = service.spec?.annotations?.labels[SCHEDULE] !== undefined
   return policy && isForced && isOwn && isScheduled(service) ? maybeRun(service, policy, view, nowMs) : service
 }

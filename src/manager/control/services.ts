@@ -31,7 +31,7 @@ import { isSameService } from '../task-rules/same-spec.ts'
 import { withNextSetup } from '../task-rules/setup.ts'
 import { withChosenOrder } from '../task-rules/start-first.ts'
 import { createdAtMs } from '../task-rules/task-life.ts'
-import { effectiveMode, isJobMode, nextSpecVersion, withComposeKeys } from '../service-state.ts'
+import { effectiveMode, isForcedUpdate, isJobMode, nextSpecVersion, withComposeKeys } from '../service-state.ts'
 import { removeService, writeService, type SpecChange } from '../service-versions.ts'
 import type { ReadView, WriteView } from '../store/contract.ts'
 import { requireSpecSeen } from '../store/spec-lock.ts'
@@ -211,7 +211,7 @@ export function changeService(
 
 /** A forced update ends a stop. Backup tools start a task in this way after they have stopped its container. */
 function withForcedStart(service: Service, spec: ServiceSpec | undefined): Service {
-  const isForced = (spec?.task?.forceUpdate ?? 0) > (service.spec?.task?.forceUpdate ?? 0)
+  const isForced = isForcedUpdate(service.spec, spec)
   return isForced && service.stop !== undefined ? { ...service, stop: undefined } : service
 }
 

@@ -8,7 +8,7 @@ import {
   type Service,
   type Task,
 } from '../../../proto/gen/objects.ts'
-import { failedPrecondition } from '../../shared/base/errors.ts'
+import { failedPrecondition, invalidArgument } from '../../shared/base/errors.ts'
 import { FEATURE_LEVEL, OLDEST_LEVEL } from '../../shared/base/feature-level.ts'
 import type { ObjectKind } from './contract.ts'
 import type { StoredObject } from './kinds.ts'
@@ -18,23 +18,37 @@ import type { ByteRange, Pending } from './transaction.ts'
 const FEATURE_LEVEL_TAG = (1 << 3) | 0
 const ACTIONS_TAG = (2 << 3) | 2
 
+/** Notes a number that the decoder would refuse. A committed entry with one would stop every manager at every start. */
+class RangeCheckingWriter extends protobuf.BufferWriter {
+  hasUnsafeNumber = false
+
+  override int64(value: number): protobuf.Writer {
+    if (Math.abs(value) > Number.MAX_SAFE_INTEGER && Number.isFinite(value)) this.hasUnsafeNumber = true
+    return super.int64(value)
+  }
+}
+
 /**
  * Encodes actions one after another in a single buffer. For a million small objects, separate buffers would take longer
  * than the encoding.
  */
 export class ActionWriter {
-  readonly #writer = protobuf.Writer.create()
+  readonly #writer = new RangeCheckingWriter()
 
   /** Number of bytes written so far. */
   get length(): number {
     return this.#writer.pos
   }
 
+  /** @throws invalid-argument `number-out-of-range` */
   write(action: StoreActionKind, kind: ObjectKind, object: StoredObject, shared: number): ByteRange {
     return this.#write({ kind: action, target: { $case: kind, value: object }, shared } as StoreAction)
   }
 
-  /** Encodes a pending change. Returns undefined for an object that the batch both created and removed. */
+  /**
+   * Encodes a pending change. Returns undefined for an object that the batch both created and removed.
+   * @throws invalid-argument `number-out-of-range`
+   */
   writePending(
     { kind, id, base, object }: Pending,
     serviceOf: (id: string) => Service | undefined,
@@ -85,6 +99,14 @@ export class ActionWriter {
   #write(action: StoreAction): ByteRange {
     const start = this.#writer.pos
     StoreAction.encode(action, this.#writer.uint32(ACTIONS_TAG).fork()).ldelim()
+    // Throw only now: the other transactions of the batch need a writer without unfinished messages.
+    if (this.#writer.hasUnsafeNumber) {
+      this.#writer.hasUnsafeNumber = false
+      throw invalidArgument(
+        'number-out-of-range',
+        `cannot store the ${action.target?.$case ?? 'object'}: it has a number beyond 53 bits`,
+      )
+    }
     return { start, end: this.#writer.pos }
   }
 }

@@ -203,11 +203,11 @@ const RUNTIME_NAME = reshaped(
 
 /**
  * Docker allows 64 bits, and Ansible sends the time with 17 digits. A JavaScript number has only 53 bits. Only a change
- * of the value matters, so a larger one loses its last 12 bits. That leaves room for clients that add 1.
+ * of the value matters, so one above 2^52 loses its last 12 bits. That leaves room for clients and managers to add 1.
  */
 const FORCE_UPDATE = reshaped(
   integer,
-  (value) => (value > Number.MAX_SAFE_INTEGER ? Math.floor(value / 2 ** 12) : value),
+  (value) => (value > 2 ** 52 ? Math.floor(Math.min(value, 2 ** 64) / 2 ** 12) : value),
   (value) => value,
 )
 
@@ -224,7 +224,7 @@ export const TASK = table(stored.TaskSpec.create(), [
     'ForceUpdate',
     'forceUpdate',
     always(FORCE_UPDATE),
-    'a new value replaces the tasks; one above 2^53 is shortened',
+    'a new value replaces the tasks; one above 2^52 is shortened',
   ),
   safeRow('Runtime', undefined, RUNTIME_NAME, 'must be container', { example: 'container' }),
 ])

@@ -121,3 +121,12 @@ test('a ForceUpdate above 2^53, as Ansible sends it, runs a job even if it is lo
     assert.equal(await completed(leader, 2), 1)
   }
 })
+
+test('a scheduled restart can add 1 to every ForceUpdate that a client may send', async () => {
+  const leader = await Leader.with(CRONJOB, replicated(1))
+  const { forceUpdate } = TASK.read({ ForceUpdate: Number.MAX_SAFE_INTEGER }, 'TaskTemplate')
+  await leader.update(specOf(CRONJOB, { ...replicated(1), task: { forceUpdate } }))
+  await completed(leader, 2)
+  await leader.pass(10)
+  assert.equal(leader.service.spec?.task?.forceUpdate, forceUpdate + 1)
+})

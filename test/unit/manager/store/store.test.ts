@@ -495,3 +495,18 @@ test('a batch is split into transactions, by number and by size', async () => {
     3,
   )
 })
+
+test('a number that no manager could decode fails its transaction, and not the others of its batch', async () => {
+  const { leader, follower } = open()
+  const create = (id: string, specVersion: number) =>
+    leader.update((view) => view.create('service', { ...service(id), specVersion }))
+  await Promise.all([
+    create('s1', Number.MAX_SAFE_INTEGER),
+    assert.rejects(create('s2', Number.MAX_SAFE_INTEGER + 1), code('number-out-of-range')),
+    create('s3', 1),
+  ])
+  assert.deepEqual(
+    follower.view((view) => [...view.list('service')].map(({ id }) => id)),
+    ['s1', 's3'],
+  )
+})
