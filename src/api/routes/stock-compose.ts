@@ -57,6 +57,8 @@ async function findProject(ctx: RouteContext): Promise<string | undefined> {
   if (ctx.method === 'GET') {
     const prefix = `${COMPOSE_LABEL}=`
     const labels = ctx.query.filters().get('label') ?? []
+    // The `down` of a plain project looks for these helpers after it has removed the last of its own containers.
+    if (labels.some((label) => label.startsWith('com.docker.compose.hook='))) return undefined
     return labels.find((label) => label.startsWith(prefix))?.slice(prefix.length)
   }
   const body = (await ctx.body()) as { readonly Labels?: Readonly<Record<string, unknown>> } | undefined

@@ -4,10 +4,11 @@ import { basename, join, posix } from 'node:path'
 import type { ContainerInspect } from '../../shared/api-types/containers.ts'
 import { failedPrecondition, hasClass, invalidArgument } from '../../shared/base/errors.ts'
 import type { Cli, CommandSpec, OptionValues } from '../command.ts'
-import { copyIn, copyOut, splitCopyArgument } from '../container/copy.ts'
+import { copyIn, copyOut, followed, splitCopyArgument } from '../container/copy.ts'
 import { withCopyTargets, type CopyTargets } from './copy-targets.ts'
 import { openProject } from './project.ts'
 import { INDEX } from './replicas.ts'
+import { toPlainText } from '../../shared/base/safe-text.ts'
 
 /** How often a copy is attempted if its container exits meanwhile. */
 const MAX_ATTEMPTS = 4
@@ -53,7 +54,10 @@ async function copyFiles(cli: Cli, copy: Copy, targets: CopyTargets, options: Op
   for (const id of containers) {
     const container = await cli.client().call('GET /containers/{id}/json', { params: { id } })
     if (direction === 'in') requireWritable(copy, container, targets.areTemporary)
-    if (container.State.Status !== 'running') refuseInnerVolumes(copy, container)
+    if (container.State.Status !== 'running') {
+      refuseInnerVolumes(copy, container)
+      await refuseLinksToVolumes(cli, id, copy, container)
+    }
     const transfer = () =>
       direction === 'in' ? copyIn(cli, local, id, remote, how) : copyOut(cli, id, remote, local, how)
     // A stream cannot be repeated.
@@ -76,6 +80,12 @@ type Mount = ContainerInspect['Mounts'][number]
 const toDirectory = (path: string): string => posix.join('/', path, '/')
 const contains = (directory: string, path: string): boolean => toDirectory(path).startsWith(toDirectory(directory))
 
+/** Returns the innermost mount that contains the path. */
+function findMount(mounts: readonly Mount[], path: string): Mount | undefined {
+  const around = mounts.filter(({ Destination }) => contains(Destination, path))
+  return around.sort((a, b) => b.Destination.length - a.Destination.length)[0]
+}
+
 /** An anonymous volume, which has a random name, ends with its container. */
 function outlivesContainer({ Type, Name = '' }: Mount): boolean {
   return Type === 'bind' || (Type === 'volume' && !/^[0-9a-f]{64}$/.test(Name))
@@ -83,8 +93,7 @@ function outlivesContainer({ Type, Name = '' }: Mount): boolean {
 
 /** Refuses a target that is read-only, or where the service would never see the files. */
 function requireWritable({ service, remote }: Copy, { Mounts }: ContainerInspect, isTemporary: boolean): void {
-  const around = Mounts.filter(({ Destination }) => contains(Destination, remote))
-  const [mount] = around.sort((a, b) => b.Destination.length - a.Destination.length)
+  const mount = findMount(Mounts, remote)
   if (mount?.RW === false) {
     const advice = 'if it comes from your project, edit it there and run "essaim compose up -d"'
     throw failedPrecondition('cp', `${mount.Destination} is read-only in ${service}; ${advice}`)
@@ -108,6 +117,23 @@ function refuseInnerVolumes({ direction, service, remote, local }: Copy, { Mount
       'cp',
       `${problem}; copy ${direction === 'in' ? 'to' : 'from'} ${service}:${Destination} itself`,
     )
+  }
+}
+
+/** For the same reason, a link from the image into a volume would lead to the files that the volume hides. */
+async function refuseLinksToVolumes(
+  cli: Cli,
+  id: string,
+  { service, remote }: Copy,
+  { Mounts }: ContainerInspect,
+): Promise<void> {
+  if (findMount(Mounts, remote) !== undefined) return
+  const path = posix.join('/', remote)
+  for (let parent = posix.dirname(path); parent !== '/'; parent = posix.dirname(parent)) {
+    const realPath = posix.join(await followed(cli.client(), id, parent), posix.relative(parent, path))
+    if (findMount(Mounts, realPath) === undefined) continue
+    const problem = `${service} is not running, so the link ${parent} does not lead into its volume`
+    throw failedPrecondition('cp', `${problem}; write ${service}:${toPlainText(realPath)}`)
   }
 }
 

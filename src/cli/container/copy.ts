@@ -146,7 +146,8 @@ export async function copyOut(
   return 0
 }
 
-async function followed(client: EngineClient, container: string, path: string): Promise<string> {
+/** Returns the target of a symbolic link in a container. Returns any other path unchanged. */
+export async function followed(client: EngineClient, container: string, path: string): Promise<string> {
   const stat = await containerStat(client, container, path)
   if (stat === undefined || (stat.mode & MODE_SYMLINK) === 0) return path
   return stat.linkTarget.startsWith('/') ? stat.linkTarget : posix.join(posix.dirname(path), stat.linkTarget)

@@ -33,7 +33,7 @@ class RangeCheckingWriter extends protobuf.BufferWriter {
  * than the encoding.
  */
 export class ActionWriter {
-  readonly #writer = new RangeCheckingWriter()
+  readonly #writer: protobuf.Writer & { hasUnsafeNumber: boolean } = new RangeCheckingWriter()
 
   /** Number of bytes written so far. */
   get length(): number {
