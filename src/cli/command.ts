@@ -30,6 +30,8 @@ export interface OptionSpec {
   /** For example `-q, --quiet` or `--limit-memory <bytes>`. */
   readonly flags: string
   readonly help: string
+  /** Its key in the values, if another flag has the usual one. A flag `--no-x` is then not negated. */
+  readonly key?: string
   /** True when the option can be given several times. */
   readonly list?: boolean
   /** The values that completion offers. The command or the engine checks the value that the user gives. */

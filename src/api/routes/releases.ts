@@ -197,7 +197,15 @@ export async function toReleaseRequest(
   const openPorts = await findOpenPorts(deps, stack, desired, ctx.signal)
   const seedChanges = await findSeedChanges(deps, stack, { desired, sent }, ctx.signal)
   const hostPaths = await findHostPaths(ctx, deps, desired, sent)
-  return { ...options, ...facts, openPorts, seedChanges, hostPaths, target: { $case: 'desired', value: desired } }
+  return {
+    ...options,
+    ...facts,
+    openPorts,
+    seedChanges,
+    hostPaths,
+    stopTimeoutSeconds: sent.StopTimeout,
+    target: { $case: 'desired', value: desired },
+  }
 }
 
 /**

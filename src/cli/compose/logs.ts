@@ -14,8 +14,8 @@ import { printMessages } from '../service/log-search.ts'
 import { splitLines } from '../service/logs.ts'
 import { demultiplex } from '../streams.ts'
 import { parseInstant } from '../values.ts'
-import { findServices, openProject, toServiceName, type OpenedProject, type Project } from './project.ts'
-import { INDEX, listReplicas, listServices, selectIndex, toContainerName, type Replica } from './replicas.ts'
+import { findServices, openProject, toServiceName, type OpenedProject } from './project.ts'
+import { INDEX, listReplicas, selectIndex, toContainerName, type Replica } from './replicas.ts'
 
 const COLOURS = ['cyan', 'yellow', 'green', 'magenta', 'blue'] as const
 const LINE_FEED = 0x0a
@@ -42,24 +42,13 @@ export const logs: CommandSpec = {
 }
 
 /**
- * Follows the logs of a project that has just been deployed, until `cli.signal` aborts.
+ * Returns 1 if some lines could not be read.
  *
- * @param names as the Compose file has them. Without any, all services are followed
- * @param options flags of `logs`, such as `since`
- * @throws the reason of the signal; unavailable `search-failed`
+ * @param names as the Compose file has them. Without any, it prints all services
+ * @param options flags of `logs`
+ * @throws not-found `service-not-found`, `no-such-replica`; unavailable `search-failed`; the reason of `cli.signal`
  */
-export async function followLogs(
-  cli: Cli,
-  project: Project,
-  names: readonly string[],
-  options: OptionValues,
-): Promise<number> {
-  const services = await listServices(cli, project.stack)
-  return printLogs(cli, { ...project, services }, names, { ...options, follow: true })
-}
-
-/** Returns 1 if some lines could not be read. */
-async function printLogs(
+export async function printLogs(
   cli: Cli,
   project: OpenedProject,
   names: readonly string[],

@@ -82,11 +82,19 @@ export const kill: CommandSpec = {
   },
 }
 
-const readTimeout = ({ timeout }: OptionValues): ActionOptions =>
+export const readTimeout = ({ timeout }: OptionValues): ActionOptions =>
   typeof timeout === 'string' ? { Timeout: parseSeconds(timeout) } : {}
 
-/** @param options its `Services` have the names of the Compose file */
-async function runAction(cli: Cli, project: OpenedProject, action: StackAction, options: ActionOptions): Promise<void> {
+/**
+ * @param options its `Services` have the names of the Compose file
+ * @throws not-found `stack`, `service-not-found`; the errors of `runStackAction`
+ */
+export async function runAction(
+  cli: Cli,
+  project: OpenedProject,
+  action: StackAction,
+  options: ActionOptions,
+): Promise<void> {
   const { Services: names = [] } = options
   if (project.services.length === 0) throw notFound('stack', `nothing found in stack: ${project.stack}`)
   if (names.length === 0) return runStackAction(cli, project.stack, action, options)

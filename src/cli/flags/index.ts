@@ -201,7 +201,7 @@ function parseValues(
   const values: Record<string, OptionValues[string]> = {}
   for (const option of options) {
     const flag = toFlag(option)
-    const { key, negated } = parseKey(flag.long)
+    const { key, negated } = option.key === undefined ? parseKey(flag.long) : { key: option.key, negated: false }
     if (option.default !== undefined) values[key] = option.default
     if (negated) values[key] = true
     const of = givenValues.get(flag.long)

@@ -3,7 +3,7 @@ import { setTimeout as delay } from 'node:timers/promises'
 import { stripVTControlCharacters } from 'node:util'
 import { listReverted } from '../../shared/api-types/release-texts.ts'
 import { isInProgress, type Release } from '../../shared/api-types/releases.ts'
-import { EssaimError } from '../../shared/base/errors.ts'
+import { conflict, EssaimError } from '../../shared/base/errors.ts'
 import { toPlainText } from '../../shared/base/safe-text.ts'
 import type { Cli, OptionValues } from '../command.ts'
 import { addToResult } from '../json-result.ts'
@@ -15,19 +15,34 @@ const POLL_MS = 200
 /** Long enough for the election of a leader, and for the restart of a manager. */
 const PATIENCE_MS = 120_000
 
+interface Following {
+  readonly quiet: boolean
+  /** How long the services may take to become ready. Builds and the watch do not count. 0, the default, is no limit. */
+  readonly waitSeconds?: number
+}
+
+const isStartingServices = ({ Steps }: Release): boolean =>
+  Steps.some(({ Kind, State }) => (Kind === 'update' || Kind === 'job') && State === 'running')
+
 /**
  * Returns the release when it has ended.
- * @throws if the cluster does not respond for two minutes, or the user interrupts
+ * @throws if the cluster does not respond for two minutes, or the user interrupts; conflict `action-incomplete`
  */
-export async function followRelease(cli: Cli, first: Release, { quiet }: { quiet: boolean }): Promise<Release> {
+export async function followRelease(cli: Cli, first: Release, { quiet, waitSeconds = 0 }: Following): Promise<Release> {
   const progress = quiet ? undefined : await createProgress(cli)
   const log = new BuildLog(cli)
   let release = first
   let lastResponseMs = cli.now()
+  let deadlineMs: number | undefined
   for (;;) {
     try {
       progress?.show(release, await log.readNewLines(release))
       if (!isInProgress(release)) break
+      if (waitSeconds > 0 && isStartingServices(release)) {
+        deadlineMs ??= cli.now() + waitSeconds * 1_000
+        if (cli.now() > deadlineMs)
+          throw conflict('action-incomplete', `the services are not ready after ${waitSeconds} s`)
+      }
       await delay(POLL_MS, undefined, { signal: cli.signal })
       release = await cli.client().call('GET /stacks/{name}/releases/{number}', {
         params: { name: release.Stack, number: release.Number },
@@ -106,7 +121,8 @@ export async function showRelease(cli: Cli, started: Release, options: OptionVal
     cli.stderr.write(describeUnfinished(started))
     return 0
   }
-  return report(cli, await followRelease(cli, started, { quiet }), quiet)
+  const waitSeconds = Number(options['waitTimeout'] ?? 0)
+  return report(cli, await followRelease(cli, started, { quiet, waitSeconds }), quiet)
 }
 
 async function report(cli: Cli, ended: Release, quiet: boolean): Promise<number> {
@@ -141,12 +157,14 @@ function formatVerdict(ended: Release, lastLines: string, notes: readonly string
 }
 
 /** A stack without routes is reached through its published ports. */
-function listAddresses({ URLs, Ports = [] }: Release): readonly string[] {
+function listAddresses({ Origin, URLs, Ports = [] }: Release): readonly string[] {
+  if (Origin === 'build') return []
   return URLs ?? Ports.map(({ Service, Address }) => `${Service} is published at ${Address}`)
 }
 
-export function describeEnd({ Stack, Number, State, Error }: Release): string {
+export function describeEnd({ Stack, Number, Origin, State, Error }: Release): string {
   const name = `Release ${Number} of ${Stack}`
+  if (State === 'complete' && Origin === 'build') return `${name} has built the images; no service has changed.`
   if (State === 'complete') return `${name} is complete.`
   return `${name} ${State === 'cancelled' ? 'has stopped' : 'has failed'}: ${Error ?? ''}`
 }

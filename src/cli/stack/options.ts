@@ -27,6 +27,22 @@ export const CONFIRM: OptionSpec = {
   help: 'Accept the risks for which a refusal has printed this token (Essaim only)',
 }
 
+export const UNTRACKED: OptionSpec = {
+  flags: '--untracked <choice>',
+  list: true,
+  help: 'For files of writable directories that are not in git: [DIRECTORY=]ship, copy or skip (Essaim only)',
+}
+
+export const STORE_VARIABLES: OptionSpec = {
+  flags: '--store-variables',
+  help: 'Keep the values of env files that are not in git in the cluster (Essaim only)',
+}
+
+export const REGISTRY_AUTH: OptionSpec = {
+  flags: '--with-registry-auth',
+  help: 'Send registry authentication details to Swarm agents',
+}
+
 export const UPGRADE: OptionSpec = {
   flags: '--upgrade-database',
   help: "Take PostgreSQL's data to the major version of its new image; the database is down meanwhile (Essaim only)",

@@ -27,11 +27,16 @@ import {
   CONFIRM,
   PULL_IMAGES,
   readConsents,
+  REGISTRY_AUTH,
   SKIP_CHECK,
   stackParams,
+  STORE_VARIABLES,
+  UNTRACKED,
   UPGRADE,
   WAIT_OPTIONS,
 } from './options.ts'
+import type { ProjectScope } from './project.ts'
+import type { ProjectSource } from './source.ts'
 import { storeVariables } from './variables.ts'
 
 const RESOLVE_MODES: readonly string[] = ['always', 'changed', 'never']
@@ -45,7 +50,7 @@ export const IMAGE_OPTIONS: readonly OptionSpec[] = [
     help: 'Query the registry to resolve image digest and supported platforms ("always", "changed", "never")',
   },
   UPGRADE,
-  { flags: '--with-registry-auth', help: 'Send registry authentication details to Swarm agents' },
+  REGISTRY_AUTH,
 ]
 
 /** The options that decide what is deployed. */
@@ -56,11 +61,7 @@ const PROJECT_OPTIONS: readonly OptionSpec[] = [
     flags: '--data-from <stack>',
     help: "Fill the volumes with a copy of another stack's (Essaim only)",
   },
-  {
-    flags: '--untracked <choice>',
-    list: true,
-    help: 'For files of writable directories that are not in git: [DIRECTORY=]ship, copy or skip (Essaim only)',
-  },
+  UNTRACKED,
   { flags: '--prune', help: 'Prune services that are no longer referenced' },
   PULL_IMAGES,
   ...IMAGE_OPTIONS,
@@ -72,12 +73,19 @@ export const START_OPTIONS: readonly OptionSpec[] = [
   { flags: '--timeout <duration>', help: 'Roll back if the release takes longer than this (Essaim only)' },
 ]
 
-async function readProject(cli: Cli, stack: string, options: OptionValues, asks: boolean) {
+/** `essaim compose` also says where the project is, and which part of it to deploy. */
+interface Deployment {
+  readonly stack: string
+  readonly source?: ProjectSource
+  readonly scope?: ProjectScope
+}
+
+async function readProject(cli: Cli, { stack, source, scope }: Deployment, options: OptionValues, asks: boolean) {
   const resolveImage = String(options['resolveImage'])
   if (!RESOLVE_MODES.includes(resolveImage))
     throw invalidArgument('flag', `Invalid option ${resolveImage} for flag --resolve-image`)
   // The parser of Compose files is large, and most commands do not need it.
-  return (await import('./project.ts')).readProject(cli, stack, options, asks)
+  return (await import('./project.ts')).readProject(cli, stack, options, asks, source, scope)
 }
 
 const deploy: CommandSpec = {
@@ -85,45 +93,43 @@ const deploy: CommandSpec = {
   aliases: ['up'],
   arguments: '<stack>',
   help: 'Deploy a new stack or update an existing stack',
-  options: [
-    ...PROJECT_OPTIONS,
-    ...GIT_OPTIONS,
-    ...START_OPTIONS,
-    {
-      flags: '--store-variables',
-      help: 'Keep the values of env files that are not in git in the cluster (Essaim only)',
-    },
-  ],
+  options: [...PROJECT_OPTIONS, ...GIT_OPTIONS, ...START_OPTIONS, STORE_VARIABLES],
   async run(cli, [stack = ''], options) {
     if (Object.entries(options).some(([name, value]) => name.startsWith('git') && value !== undefined))
       return deployFromGit(cli, stack, options)
     // Docker's command of this name takes the newest version of every tag, and CI jobs rely on that.
-    return deployProject(cli, stack, { ...options, expectsNewImages: true })
+    return deployProject(cli, { stack }, { ...options, expectsNewImages: true })
   },
 }
 
 /**
- * Only a build finds out that its base image reads further files. The deployment is then repeated with these.
+ * Deploys the project on this machine, and returns the exit status. Only a build finds out that its base image reads
+ * further files. The deployment is then repeated with these.
  *
  * @param repeatedFor the cause of the failure for which this is the second attempt
+ * @throws the errors of `readProject` and of the routes for releases
  */
-async function deployProject(
+export async function deployProject(
   cli: ResultCli,
-  stack: string,
+  deployment: Deployment,
   options: OptionValues,
   repeatedFor?: unknown,
 ): Promise<number> {
   const { result = {} } = cli
   const recording: ResultCli = { ...cli, result }
-  const project = await readProject(cli, stack, options, true)
-  const status = await release(recording, { stack, ...project }, options)
+  const project = await readProject(cli, deployment, options, true)
+  if (project.request.BuildOnly === true && project.request.Services.length === 0) {
+    cli.stderr.write('No service needs a build.\n')
+    return 0
+  }
+  const status = await release(recording, { stack: deployment.stack, ...project }, options)
   if (status === 0) cli.stderr.write(project.finalNote)
   const cause = result.Release?.Cause
   const hasReadStdin = (options['composeFile'] as string[] | undefined)?.includes('-') === true
   if (cause?.Code !== 'context-incomplete' || isDeepStrictEqual(cause, repeatedFor) || hasReadStdin) return status
   delete result.Error
   cli.stderr.write('Deploying again, with the whole context.\n')
-  return deployProject(cli, stack, options, cause)
+  return deployProject(cli, deployment, options, cause)
 }
 
 const diff: CommandSpec = {
@@ -132,7 +138,7 @@ const diff: CommandSpec = {
   help: 'Show what "stack deploy" would change (Essaim only)',
   options: [...PROJECT_OPTIONS, { flags: '--exit-code', help: 'Exit with status 2 if something would change' }],
   async run(cli, [stack = ''], options) {
-    const { request, finalNote } = await readProject(cli, stack, options, false)
+    const { request, finalNote } = await readProject(cli, { stack }, options, false)
     const plan = await showPlan(cli, stack, { ...request, Confirmed: readConsents(options) })
     cli.stderr.write(finalNote)
     return options['exitCode'] === true && plan.Changes.length > 0 ? 2 : 0

@@ -7,7 +7,7 @@ import type { ServiceSpec } from '../api-types/swarm.ts'
 import { notFound } from '../base/errors.ts'
 import type { ComposeFile } from './load.ts'
 import { withoutDots } from './names.ts'
-import { isEnabled } from './profiles.ts'
+import { isEnabled, selectEnabled } from './profiles.ts'
 import { withContexts, type ProjectRelease } from './release.ts'
 import type { ComposeService } from './schema.ts'
 import { PATCH_KEY } from './spec-patch.ts'
@@ -59,6 +59,18 @@ export function enableServices(file: ComposeFile, names: readonly string[]): Com
   return { ...file, project: { ...file.project, services: new Map(services) } }
 }
 
+/** Returns the cluster's names of the selected services. @param file the named services must be enabled in it */
+export function listSelected(
+  file: ComposeFile,
+  stack: string,
+  { services, withDependencies }: Selection,
+): ReadonlySet<string> {
+  const wanted = withDependencies ? listWithDependencies(file, services) : new Set(services.map(withoutDots))
+  const enabled = [...selectEnabled(file.project, file.environment).keys()]
+  const keys = enabled.filter((key) => services.length === 0 || wanted.has(key))
+  return new Set(keys.map((key) => toClusterName(file, stack, key)))
+}
+
 const nameOf = ({ Spec }: ReleaseService): string => String(Spec['Name'])
 
 /**
@@ -69,14 +81,14 @@ export function selectServices(
   release: ProjectRelease,
   file: ComposeFile,
   stack: string,
-  { services, withDependencies }: Selection,
+  selection: Selection,
 ): ProjectRelease {
-  const toNames = (keys: Iterable<string>) => new Set([...keys].map((key) => toClusterName(file, stack, key)))
+  const all = [...file.project.services.keys()].map((key) => toClusterName(file, stack, key))
   const enabled = new Set(release.request.Services.map(nameOf))
-  const Inactive = [...toNames(file.project.services.keys()).difference(enabled)]
+  const Inactive = all.filter((name) => !enabled.has(name))
   const whole = { ...release, request: { ...release.request, Inactive } }
-  if (services.length === 0) return whole
-  const selected = toNames(withDependencies ? listWithDependencies(file, services) : services)
+  if (selection.services.length === 0) return whole
+  const selected = listSelected(file, stack, selection)
   return narrowRelease(
     whole,
     release.request.Services.filter((service) => selected.has(nameOf(service))),

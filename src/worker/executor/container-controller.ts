@@ -539,7 +539,8 @@ class ContainerController {
   /** Waits while the node cannot see the process. An error would end the task, and leave its container running. */
   async #stop(id: string): Promise<void> {
     const { engine, clock, logger } = this.#components
-    const timeoutSeconds = this.#task().stop?.timeoutSeconds ?? Math.ceil(stopGraceMs(this.#task()) / 1_000)
+    const task = this.#task()
+    const timeoutSeconds = task.stop?.timeoutSeconds ?? task.stopTimeoutSeconds ?? Math.ceil(stopGraceMs(task) / 1_000)
     for (;;) {
       try {
         await engine.stopContainer(id, { timeoutSeconds })

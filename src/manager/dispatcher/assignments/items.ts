@@ -117,9 +117,18 @@ export function withDerivedFacts(view: ReadView, task: Task): Task {
   const estimate = findEstimate(view, task.serviceId)
   return {
     ...withIdentity(task),
+    ...(task.desiredState > TaskState.COMPLETE && { stopTimeoutSeconds: findStopTimeout(view, task) }),
     ...(isOfPreview(view, task) && { isPreview: true }),
     ...(estimate && { expectedMemoryBytes: Math.round(estimate.memoryBytes / ESTIMATE_MARGIN) }),
   }
+}
+
+/** Returns the seconds of `compose up --timeout`, if such a release is changing the task's service. */
+function findStopTimeout(view: ReadView, { serviceAnnotations, serviceId }: Task): number | undefined {
+  const releases = view.byName('release', stackOf(serviceAnnotations?.labels))
+  const running = releases.find(({ endedAtMs }) => endedAtMs === 0)
+  const isChanged = serviceId !== '' && running?.steps.some((step) => step.serviceId === serviceId) === true
+  return isChanged ? running.stopTimeoutSeconds : undefined
 }
 
 /** Expresses the task's identity in its spec and its desired state, so that workers of earlier versions obey it too. */

@@ -318,6 +318,7 @@ function start(
     commitAuthor: planned.commitAuthor,
     acceptedRisks: planned.acceptedRisks,
     selection: planned.selection,
+    stopTimeoutSeconds: request.stopTimeoutSeconds,
     createdAtMs: readDate(parts.clock).latestMs,
     deadlineMs: parts.store.clock.wallMs() + (timeoutMs || DEFAULT_TIMEOUT_MS + sumPausesMs(planned)),
     steps,

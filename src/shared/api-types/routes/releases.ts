@@ -1,7 +1,18 @@
 /** Stacks and their releases. See docs/design/releases.md. */
 import * as z from 'zod/mini'
 import { Cause } from './causes.ts'
-import { FLAG, INTEGER, JSON_OBJECT, TEXT, TEXT_MAP, TEXTS, TIME, type Infer, type RouteTable } from './declaration.ts'
+import {
+  between,
+  FLAG,
+  INTEGER,
+  JSON_OBJECT,
+  TEXT,
+  TEXT_MAP,
+  TEXTS,
+  TIME,
+  type Infer,
+  type RouteTable,
+} from './declaration.ts'
 import { ReleaseVariables, VariableUsage } from './stack-variables.ts'
 
 /** The inputs of all builds of a release are one entry of the Raft log. */
@@ -278,6 +289,8 @@ export const ReleaseRequest = z.object({
   BuildOnly: z.optional(FLAG),
   /** With `BuildOnly`: arguments that override those of each build. */
   BuildArgs: z.optional(TEXT_MAP),
+  /** The seconds between the stop signal and SIGKILL for the replaced tasks. Default: their `stop_grace_period`. */
+  StopTimeout: z.optional(between(0, 86_400)),
   Networks: z.array(ReleaseNetwork),
   Secrets: z.array(ReleaseFile),
   Configs: z.array(ReleaseFile),

@@ -126,9 +126,14 @@ function recordSettings(recording: Recording, references: readonly Reference[]):
     .flatMap(({ document }) => document.templates)
     .filter(({ path }) => paths.has(path))
     .every(({ text, value }) => unlessInvalid(() => expander.expandText('', text)) === value)
-  if (!isReproduced) return undefined
+  if (!isReproduced || references.some((reference) => isOfNamedService(file, reference))) return undefined
   const required = references.filter(({ hasDefault }) => !hasDefault).map(({ name }) => name)
   return { Project: recordProject(recording), Names, Required: [...new Set(required)], Sources }
+}
+
+/** Returns true for a service behind a profile that only a command has enabled. The recorded files would omit it. */
+function isOfNamedService({ project }: ComposeFile, { path: [kind, name] }: Reference): boolean {
+  return kind === 'services' && project.services.get(String(name))?.profiles?.length === 0
 }
 
 function recordProject({ file, services }: Recording): RecordedProject {

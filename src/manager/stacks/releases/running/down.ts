@@ -7,13 +7,18 @@ import { listAwaitedDependencies } from '../../stops/state.ts'
 import { newStep } from '../model/records.ts'
 import type { Run } from '../run.ts'
 
-/** Returns a step for each service that is still down, because the release has not reached it. */
+/**
+ * Returns a step for each service that is still down. That includes a service which the new files no longer have, unless
+ * the release is partial.
+ */
 export function listStartSteps(run: Run): readonly ReleaseStep[] {
   // A release that replaces data has such steps of its own, and resumes only the services that it has stopped.
   if (run.release.steps.some(({ kind }) => kind === StepKind.START)) return []
+  // The user has not agreed to start anything, for example because only a service outside the files is down.
+  if (!run.content.services.some(({ wasDown }) => wasDown)) return []
   const isStillDown = (name: string): boolean => run.serviceOf(name)?.stop?.isDown === true
   return run.content.services
-    .filter(({ name, wasDown }) => wasDown === true && isStillDown(name))
+    .filter(({ name, isLeftover }) => isStillDown(name) && (!isLeftover || run.release.selection === undefined))
     .map(({ name }) => newStep(StepKind.START, name))
 }
 
@@ -30,7 +35,7 @@ export function recordStart(run: Run, step: ReleaseStep): boolean {
     return false
   }
   const declared = readDependencies(view, release.stack).get(step.name) ?? []
-  const needs = declared.filter((need) => run.changeOf(need.service) !== undefined)
+  const needs = declared.filter((need) => release.steps.some(({ name }) => name === need.service))
   const start = { user: release.user, exceptSlots: [], needs }
   view.update('service', { ...service, stop: { ...service.stop, start } })
   run.start(step, service.id)

@@ -1,0 +1,138 @@
+/** `essaim compose up`, `down` and `build`, with the tasks on a worker. Each test continues with the stack of the last. */
+import assert from 'node:assert/strict'
+import { after, before, test } from 'node:test'
+import { TestCluster } from '../kit/cluster.ts'
+import { TestUsers } from '../kit/users.ts'
+
+const SERVER = 'trap "exit 0" TERM; echo "serves $$VERSION"; httpd -h /www; while :; do sleep 1000 & wait; done'
+const QUICK = {
+  command: ['sh', '-c', SERVER],
+  environment: { VERSION: '$VERSION' },
+  deploy: { update_config: { monitor: '1ms' } },
+}
+const SERVICES = {
+  db: { ...QUICK, image: 'base:1', volumes: ['data:/data', '/anonymous'] },
+  web: { ...QUICK, build: 'web', depends_on: ['db'] },
+  worker: { ...QUICK, image: 'base:1' },
+  setup: {
+    image: 'base:1',
+    profiles: ['setup'],
+    volumes: ['data:/data'],
+    command: 'sh -c "echo >>/data/runs; echo run $$(wc -l </data/runs)"',
+  },
+}
+const DOCKERFILE = 'FROM base:1\nARG COLOUR=grey\nCOPY page /page\nRUN echo $COLOUR >/colour\n'
+
+let cluster: TestCluster
+let users: TestUsers
+
+const run = (script: string): Promise<string> => users.run('local', script)
+const compose = (words: string): Promise<string> => run(`essaim compose ${words} </dev/null`)
+const listRunning = async (): Promise<readonly string[]> => (await compose('ps --services')).split('\n').filter(Boolean)
+
+function writeProject(services: object = SERVICES): void {
+  users.write('compose.yaml', JSON.stringify({ name: 'shop', services, volumes: { data: {} } }))
+}
+
+before(async () => {
+  cluster = await TestCluster.start({ name: 'e2cup', hosts: ['m1', 'w1'] })
+  await Promise.all([cluster.formSwarm(['m1']), cluster.importDemoImage('base:1')])
+  users = new TestUsers(cluster, cluster.host('m1'))
+  await run('docker node update --availability pause m1')
+  await run('mkdir web; echo first >web/page; echo VERSION=1 >.env')
+  users.write('web/Dockerfile', DOCKERFILE)
+  writeProject()
+})
+after(async () => {
+  users[Symbol.dispose]()
+  await cluster[Symbol.asyncDispose]()
+})
+
+test('down and build work before the first up, which takes the built image and starts only what it needs', async () => {
+  await compose('down')
+  await assert.rejects(compose('up -d --no-build'), /has no image yet/)
+  await compose('build --build-arg COLOUR=red')
+  assert.deepEqual(await listRunning(), [])
+  await compose('up -d web')
+  assert.deepEqual(await listRunning(), ['db', 'web'])
+  assert.equal(await compose('exec web cat /colour'), 'red')
+  await compose('up --wait')
+})
+
+test('up changes only the named service, and builds unless it is told not to', async () => {
+  const others = await compose('ps -q db worker')
+  await run('echo second >web/page; echo VERSION=2 >.env')
+  await compose('up -d --no-deps --no-build web')
+  assert.equal(await compose("exec web sh -c 'echo $VERSION; cat /page'"), '2\nfirst')
+  await compose('up -d --no-deps --build web')
+  assert.equal(await compose('exec web cat /page /colour'), 'second\ngrey')
+  await compose('stop worker')
+  await compose('up -d --no-recreate')
+  assert.equal(await compose('ps -q db worker'), others)
+  assert.match(await run('essaim stack history shop'), /partial: web/)
+  await run('echo VERSION=1 >.env')
+})
+
+test('an attached up runs a one-shot service each time, and ends with it', async () => {
+  assert.match(await compose('up setup'), /setup-1 +\| run 1/)
+  assert.match(await compose('up setup'), /setup-1 +\| run 2/)
+})
+
+test('Ctrl-C ends an attached up, and stops nothing', async () => {
+  const status = await run(`touch log; essaim compose up --force-recreate --scale worker=2 worker >>log 2>&1 &
+    until grep -q 'worker-2.*serves 1' log; do kill -0 $!; sleep 0.2; done
+    kill -INT $!; wait $! || echo $?`)
+  assert.equal(status, '130')
+  assert.equal((await compose('ps -q worker')).split('\n').length, 2)
+})
+
+test('up gives new containers after down, and keeps the data of all volumes', async () => {
+  await compose('exec db sh -c ">/mark >/data/mark >/anonymous/mark"')
+  await compose('down db')
+  assert.deepEqual(await listRunning(), ['worker'])
+  await compose('down')
+  assert.deepEqual(await listRunning(), [])
+  await compose('up -d')
+  await compose('exec db sh -c "test ! -e /mark"')
+  await compose('exec db ls /data/mark /anonymous/mark')
+})
+
+for (const [failure, web] of Object.entries({
+  'its build fails': { build: { context: 'web', dockerfile_inline: 'FROM base:1\nRUN false' } },
+  'its command is missing': { command: ['missing'] },
+  'its file is refused': { depends_on: ['missing'] },
+})) {
+  test(`the earlier version runs again after down and up, if ${failure}`, async () => {
+    await compose('down')
+    writeProject({ ...SERVICES, web: { ...SERVICES.web, ...web } })
+    const { status } = await users.try('local', 'essaim compose up -d')
+    writeProject()
+    assert.equal(status, 1)
+    assert.deepEqual(await listRunning(), ['db', 'web', 'worker'])
+  })
+}
+
+test('--timeout replaces the grace period, and --remove-orphans spares a service behind a profile', async () => {
+  const { worker, ...others } = SERVICES
+  const stubborn = { ...worker, command: ['sh', '-c', 'trap "" TERM; httpd -f'], stop_grace_period: '1h' }
+  writeProject({ ...others, stubborn })
+  await compose('up -d --remove-orphans')
+  assert.equal(await compose('ps -a --services'), 'db\nsetup\nstubborn\nweb')
+  await compose('up -d -t 0 --force-recreate stubborn')
+  await compose('down -t 0 stubborn')
+})
+
+test('--wait-timeout ends the command, but not its release', async () => {
+  writeProject({ ...SERVICES, worker: { ...SERVICES.worker, healthcheck: { test: 'false' } } })
+  await assert.rejects(compose('up --wait --wait-timeout 1 worker'), /not ready after 1 s/)
+  await run('essaim stack cancel shop')
+})
+
+test('down -v only prints the commands that remove the stack and its volumes', async () => {
+  const { status, stderr } = await users.try('local', 'essaim compose down -v')
+  assert.equal(status, 1)
+  assert.deepEqual(await listRunning(), ['db', 'web'])
+  await run(stderr.match(/^ {2}essaim .*/gm)!.join('\n'))
+  assert.doesNotMatch(await run('essaim volume ls -q'), /shop/)
+  await compose('down -v')
+})
