@@ -6123,6 +6123,12 @@ components:
           type: object
           additionalProperties:
             type: string
+        StopTimeout:
+          description: "The seconds between the stop signal and SIGKILL for the replaced tasks. Default: their `stop_grace_period`."
+          type: integer
+          minimum: 0
+          maximum: 86400
+          format: int64
         Sources:
           type: array
           items:

@@ -1204,6 +1204,10 @@ export interface Release {
   readonly periodicPoints?:
     | boolean
     | undefined;
+  /** Replaces the grace period of the tasks that it stops. From feature level 11. */
+  readonly stopTimeoutSeconds?:
+    | number
+    | undefined;
   /** Set for a partial release: its files and its commit apply only to these services. From feature level 11. */
   readonly selection?: Release_Selection | undefined;
 }
@@ -1956,6 +1960,10 @@ export interface Task {
     | undefined;
   /** The peak from its service's estimate, without the margin. */
   readonly expectedMemoryBytes?:
+    | number
+    | undefined;
+  /** `Release.stop_timeout_seconds`, while that release stops the task. */
+  readonly stopTimeoutSeconds?:
     | number
     | undefined;
   /** A release has watched it for long enough, and waits for `TaskStatus.is_confirmed`. */
@@ -9440,6 +9448,7 @@ function createBaseRelease(): Release {
     acceptedRisks: [],
     skipsTrafficCheck: undefined,
     periodicPoints: undefined,
+    stopTimeoutSeconds: undefined,
     selection: undefined,
   };
 }
@@ -9532,6 +9541,9 @@ export const Release = {
     }
     if (message.periodicPoints !== undefined) {
       writer.uint32(1240).bool(message.periodicPoints);
+    }
+    if (message.stopTimeoutSeconds !== undefined) {
+      writer.uint32(3448).int64(message.stopTimeoutSeconds);
     }
     if (message.selection !== undefined) {
       Release_Selection.encode(message.selection, writer.uint32(3442).fork()).ldelim();
@@ -9749,6 +9761,13 @@ export const Release = {
 
           message.periodicPoints = reader.bool();
           continue;
+        case 431:
+          if (tag !== 3448) {
+            break;
+          }
+
+          message.stopTimeoutSeconds = safeInteger(reader.int64() as unknown as number);
+          continue;
         case 430:
           if (tag !== 3442) {
             break;
@@ -9799,6 +9818,7 @@ export const Release = {
     message.acceptedRisks = object.acceptedRisks?.map((e) => e) || [];
     message.skipsTrafficCheck = object.skipsTrafficCheck ?? undefined;
     message.periodicPoints = object.periodicPoints ?? undefined;
+    message.stopTimeoutSeconds = object.stopTimeoutSeconds ?? undefined;
     message.selection = (object.selection !== undefined && object.selection !== null)
       ? Release_Selection.fromPartial(object.selection)
       : undefined;
@@ -14479,6 +14499,7 @@ function createBaseTask(): Task {
     containment: undefined,
     isPreview: undefined,
     expectedMemoryBytes: undefined,
+    stopTimeoutSeconds: undefined,
     needsConfirmation: undefined,
     isMoveCandidate: undefined,
     predecessor: undefined,
@@ -14613,6 +14634,9 @@ export const Task = {
     }
     if (message.expectedMemoryBytes !== undefined) {
       writer.uint32(1216).int64(message.expectedMemoryBytes);
+    }
+    if (message.stopTimeoutSeconds !== undefined) {
+      writer.uint32(3440).int64(message.stopTimeoutSeconds);
     }
     if (message.needsConfirmation !== undefined) {
       writer.uint32(880).bool(message.needsConfirmation);
@@ -14930,6 +14954,13 @@ export const Task = {
 
           message.expectedMemoryBytes = safeInteger(reader.int64() as unknown as number);
           continue;
+        case 430:
+          if (tag !== 3440) {
+            break;
+          }
+
+          message.stopTimeoutSeconds = safeInteger(reader.int64() as unknown as number);
+          continue;
         case 110:
           if (tag !== 880) {
             break;
@@ -15035,6 +15066,7 @@ export const Task = {
       : undefined;
     message.isPreview = object.isPreview ?? undefined;
     message.expectedMemoryBytes = object.expectedMemoryBytes ?? undefined;
+    message.stopTimeoutSeconds = object.stopTimeoutSeconds ?? undefined;
     message.needsConfirmation = object.needsConfirmation ?? undefined;
     message.isMoveCandidate = object.isMoveCandidate ?? undefined;
     message.predecessor = (object.predecessor !== undefined && object.predecessor !== null)

@@ -46,6 +46,10 @@ export interface ReleaseRequest {
   readonly planDigest: string;
   /** 0 for the default. */
   readonly timeoutMs: number;
+  /** See `Release`. */
+  readonly stopTimeoutSeconds?:
+    | number
+    | undefined;
   /** From essaimd, which has looked up the images. */
   readonly warnings: readonly string[];
   /** For a release from git. It is recorded in the transaction that stores the release, so no commit is deployed twice. */
@@ -240,6 +244,7 @@ function createBaseReleaseRequest(): ReleaseRequest {
     confirmed: [],
     planDigest: "",
     timeoutMs: 0,
+    stopTimeoutSeconds: undefined,
     warnings: [],
     git: undefined,
     emptyData: [],
@@ -279,6 +284,9 @@ export const ReleaseRequest = {
     }
     if (message.timeoutMs !== 0) {
       writer.uint32(56).int64(message.timeoutMs);
+    }
+    if (message.stopTimeoutSeconds !== undefined) {
+      writer.uint32(3440).int64(message.stopTimeoutSeconds);
     }
     for (const v of message.warnings) {
       writer.uint32(66).string(v!);
@@ -373,6 +381,13 @@ export const ReleaseRequest = {
 
           message.timeoutMs = safeInteger(reader.int64() as unknown as number);
           continue;
+        case 430:
+          if (tag !== 3440) {
+            break;
+          }
+
+          message.stopTimeoutSeconds = safeInteger(reader.int64() as unknown as number);
+          continue;
         case 8:
           if (tag !== 66) {
             break;
@@ -464,6 +479,7 @@ export const ReleaseRequest = {
     message.confirmed = object.confirmed?.map((e) => e) || [];
     message.planDigest = object.planDigest ?? "";
     message.timeoutMs = object.timeoutMs ?? 0;
+    message.stopTimeoutSeconds = object.stopTimeoutSeconds ?? undefined;
     message.warnings = object.warnings?.map((e) => e) || [];
     message.git = (object.git !== undefined && object.git !== null) ? GitCommit.fromPartial(object.git) : undefined;
     message.emptyData = object.emptyData?.map((e) => EmptyData.fromPartial(e)) || [];

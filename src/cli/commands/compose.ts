@@ -18,7 +18,9 @@ const compose: GroupSpec = {
   name: 'compose',
   help: "Manage a project's stack with the commands of Docker Compose",
   options: PROJECT_FLAGS,
-  commands: [build, config, cp, down, exec, kill, logs, ps, pull, restart, start, stop, up, version].map(withCommonAdvice),
+  commands: [build, config, cp, down, exec, kill, logs, ps, pull, restart, start, stop, up, version].map(
+    withCommonAdvice,
+  ),
   unsupported: UNSUPPORTED,
 }
 

@@ -79,7 +79,7 @@ function listReplacements(draft: Draft, desired: DesiredStack, planned: PlannedS
   const released = services.filter(({ isLeftover }) => !isLeftover)
   const allRunning = existing.flatMap(({ spec }) => listMounted(spec, recorded)).filter(({ mount }) => isShipped(mount))
   const limit = (files: MountedFiles) => withFewerFiles(files, Math.ceil(MAX_COMPARED_FILES / allRunning.length))
-  const running = allRunning.map(limit)
+  const running = allRunning.filter(({ service }) => !draft.omitted.has(service)).map(limit)
   const next = released.flatMap(({ spec }) => listMounted(spec, withSent))
   const byPlace = new Map(next.map((files) => [toKey(files.service, files.mount.target), files]))
   const byName = new Map(next.map((files) => [files.name, files]))
