@@ -6511,8 +6511,8 @@ components:
           description: Act only on the named services, whatever `depends_on` says.
           type: boolean
         Down:
-          description: Only for a stop, which then includes the services that depend on the named ones. The next release gives
-            them new containers. If it fails, it starts their earlier versions.
+          description: Only for a stop. The next release gives the services new containers. If it fails, it starts their earlier
+            versions.
           type: boolean
       additionalProperties: false
     StackContainment:

@@ -1,7 +1,7 @@
-/** `essaim compose up`, `down` and `build`, with the tasks on a worker. Each test continues with the stack of the last. */
+/** `essaim compose up`, `down` and `build`, with the tasks on a worker. The tests share one stack. */
 import assert from 'node:assert/strict'
 import { after, before, test } from 'node:test'
-import { TestCluster } from '../kit/cluster.ts'
+import { eventually, TestCluster } from '../kit/cluster.ts'
 import { TestUsers } from '../kit/users.ts'
 
 const SERVER = 'trap "exit 0" TERM; echo "serves $$VERSION"; httpd -h /www; while :; do sleep 1000 & wait; done'
@@ -89,10 +89,11 @@ test('Ctrl-C ends an attached up, and stops nothing', async () => {
 test('up gives new containers after down, and keeps the data of all volumes', async () => {
   await compose('exec db sh -c ">/mark >/data/mark >/anonymous/mark"')
   await compose('down db')
-  assert.deepEqual(await listRunning(), ['worker'])
+  assert.deepEqual(await listRunning(), ['web', 'worker'])
   await compose('down')
   assert.deepEqual(await listRunning(), [])
-  await compose('up -d')
+  await compose('--profile setup up -d')
+  await eventually('the third run', async () => (await compose('logs setup')).includes('run 3'))
   await compose('exec db sh -c "test ! -e /mark"')
   await compose('exec db ls /data/mark /anonymous/mark')
 })

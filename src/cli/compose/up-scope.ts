@@ -50,18 +50,23 @@ export interface UpCommand {
   /** The services on the command line. */
   readonly names: readonly string[]
   readonly options: OptionValues
-  /** The full names of the services whose replicas have all exited with 0. They run again if they are named. */
+  /** The full names of the services whose replicas have all exited with 0. */
   readonly finished: readonly string[]
+  /** The same for those that `down` has stopped. */
+  readonly down: readonly string[]
 }
 
 /** @throws invalid-argument `flag` */
 export function withUpFlags(release: ProjectRelease, file: ComposeFile, command: UpCommand): ProjectRelease {
-  const { stack, names, options, finished } = command
+  const { stack, names, options, finished, down } = command
   const { forceRecreate, alwaysRecreateDeps, pull, timeout } = options
   const named = names.map((name) => toClusterName(file, stack, name))
+  const followsDown = release.request.Services.some(({ Spec }) => down.includes(String(Spec['Name'])))
   const mustRecreate = (name: string): boolean => {
-    if (named.length === 0) return forceRecreate === true
-    return named.includes(name) ? forceRecreate === true || finished.includes(name) : alwaysRecreateDeps === true
+    // A setup service may have prepared the containers that are discarded after `down`.
+    if (finished.includes(name) && (followsDown || named.includes(name))) return true
+    const isDependency = named.length > 0 && !named.includes(name)
+    return (isDependency ? alwaysRecreateDeps : forceRecreate) === true
   }
   const Services = release.request.Services.map((service): ReleaseService => ({
     ...service,

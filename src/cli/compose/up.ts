@@ -130,14 +130,13 @@ async function deploy(
   options: OptionValues,
 ): Promise<Outcome> {
   const { stack } = project
-  const finished = await listFinished(cli, project, names)
-  const down = options['recreate'] === false ? await listDown(cli, stack) : []
+  const [finished, down] = await Promise.all([listFinished(cli, project), listDown(cli, stack)])
   const existing = project.services.map(({ Spec }) => Spec.Name).filter((name) => !down.includes(name))
 
   let selected: readonly string[] = []
   const adjust = (sent: ProjectRelease, file: ComposeFile): ProjectRelease => {
     selected = sent.request.Services.map(({ Spec }) => String(Spec['Name']))
-    const release = withUpFlags(sent, file, { stack, names, options, finished })
+    const release = withUpFlags(sent, file, { stack, names, options, finished, down })
     if (options['recreate'] !== false || existing.length === 0) return release
     const missing = release.request.Services.filter(({ Spec }) => !existing.includes(String(Spec['Name'])))
     return narrowRelease(release, missing)
@@ -160,15 +159,16 @@ export function toDeployOptions(options: OptionValues): OptionValues {
   }
 }
 
-/** Returns the full names of the named services whose replicas have all exited with 0. */
-async function listFinished(cli: Cli, project: OpenedProject, names: readonly string[]): Promise<readonly string[]> {
-  const wanted = names.map((name) => toServiceName(project, name))
+/** Returns the full names of the services whose replicas have all exited with 0. A release decides about jobs. */
+async function listFinished(cli: Cli, { services }: OpenedProject): Promise<readonly string[]> {
   const replicas = await listReplicas(
     cli,
-    project.services.filter(({ Spec }) => wanted.includes(Spec.Name)),
+    services.filter((service) => !isJob(service)),
   )
   const byService = Map.groupBy(replicas, ({ service }) => service.Spec.Name)
-  return wanted.filter((name) => byService.get(name)?.every(({ task }) => task.Status.State === 'complete'))
+  return [...byService]
+    .filter(([, own]) => own.every(({ task }) => task.Status.State === 'complete'))
+    .map(([name]) => name)
 }
 
 /** Starts the services that are down. Its own failure is only printed, so that it does not hide that of `up`. */

@@ -41,11 +41,7 @@ export function planCommand(
   }
 
   const dependencies = readDependencies(view, stack)
-  const selected = withRelatedServices(
-    isDown ? 'down' : action,
-    requested.map(nameOf),
-    skipsDependencies ? new Map() : dependencies,
-  )
+  const selected = withRelatedServices(action, requested.map(nameOf), skipsDependencies ? new Map() : dependencies)
   const applies = (service: Service): boolean => {
     if (runsOnce(service.spec)) return action === 'stop' && findLiveTask(view, service.id, true) !== undefined
     // An import or a migration must not run again only because its stack starts.

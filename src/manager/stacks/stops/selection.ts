@@ -49,21 +49,17 @@ export function findNamedServices(view: ReadView, { stack, services }: StackActi
   return [...new Set(found)]
 }
 
-/**
- * A start includes the services that these depend on. `down` includes their dependents, and a restart those with
- * `restart: true`.
- */
+/** A start includes the services that these depend on. A restart includes their dependents with `restart: true`. */
 export function withRelatedServices(
-  action: StackAction | 'down',
+  action: StackAction,
   names: readonly string[],
   dependencies: Dependencies,
 ): ReadonlySet<string> {
   const listRelated = (name: string): readonly string[] => {
     if (action === 'stop') return []
     if (action === 'start') return (dependencies.get(name) ?? []).map(({ service }) => service)
-    const follows = ({ service, restart }: ReleaseDependency): boolean =>
-      service === name && (action === 'down' || restart === true)
-    return [...dependencies].filter(([, needs]) => needs.some(follows)).map(([dependent]) => dependent)
+    const followsRestart = ({ service, restart }: ReleaseDependency): boolean => service === name && restart === true
+    return [...dependencies].filter(([, needs]) => needs.some(followsRestart)).map(([dependent]) => dependent)
   }
   const selected = new Set(names)
   // The loop also visits the names that it adds.

@@ -36,8 +36,8 @@ export const StackActionRequest = z.strictObject({
   /** Act only on the named services, whatever `depends_on` says. */
   NoDeps: z.optional(FLAG),
   /**
-   * Only for a stop, which then includes the services that depend on the named ones. The next release gives them new
-   * containers. If it fails, it starts their earlier versions.
+   * Only for a stop. The next release gives the services new containers. If it fails, it starts their earlier
+   * versions.
    */
   Down: z.optional(FLAG),
 })

@@ -8,8 +8,8 @@ import { newStep } from '../model/records.ts'
 import type { Run } from '../run.ts'
 
 /**
- * Returns a step for each service that is still down. That includes a service which the new files no longer have, unless
- * the release is partial.
+ * Returns a step for each service that is still down. That includes a service which the new files no longer have,
+ * unless the release is partial.
  */
 export function listStartSteps(run: Run): readonly ReleaseStep[] {
   // A release that replaces data has such steps of its own, and resumes only the services that it has stopped.

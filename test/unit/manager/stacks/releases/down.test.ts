@@ -14,10 +14,10 @@ async function down(scene: ReleaseScene, ...services: readonly string[]): Promis
 
 const toUp = (stack: StackSketch) => ({ ...toRequest(stack), confirmed: [START_STOPPED] })
 
-test('down includes the dependents, and the next release gives only these services new containers', async () => {
+test('the next release gives new containers only to the services that are down', async () => {
   const scene = await withShop()
   const before = new Set(scene.running().map(({ taskId }) => taskId))
-  await down(scene, 'db')
+  await down(scene, 'db', 'web')
   assert.deepEqual(scene.listRunning(), ['shop_worker app:1'])
   assert.equal((await scene.deploy(toUp(shop('app:1')))).State, 'complete')
   assert.deepEqual(scene.listRunning(), OLD)
