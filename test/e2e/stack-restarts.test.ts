@@ -175,7 +175,7 @@ test('a restarted replica is reachable, although the managers have vanished afte
   await sh.run('essaim http enable')
   await deploy('alone', { services: { app, client: toService('sleep 1000') }, volumes: { data: {} } })
   const client = await findContainer('alone_client')
-  const askName = () => w1.docker('exec', client, 'busybox', 'wget', '-qO-', '-T', '2', 'http://app/')
+  const askName = () => w1.docker('exec', client, 'busybox', 'wget', '-qO-', 'http://app/')
   const askPort = () => cluster.curl(`http://${w1.address}:8095/`)
   const askRoute = () => cluster.curl(`http://${w1.address}/`, '--header', 'Host: alone.test')
   const hostname = await eventually('the first response', askName)

@@ -159,11 +159,11 @@ test('a backup container stops a database through the socket, copies its volume,
   const volumes = ['data:/data:ro', `${m1.socket}:/var/run/docker.sock`, `${docker}:/bin/docker:ro`]
   const file = { services: { db, backup: { ...QUICK, volumes } }, volumes: { data: {} } }
   scene.users.write('saved.yaml', JSON.stringify(file))
-  await run('essaim stack deploy -c saved.yaml saved; docker exec saved_db.1 touch /data/rows')
+  await run('essaim stack deploy -c saved.yaml saved; docker exec saved_db.1 busybox touch /data/rows')
   const { Id } = await inspect('saved_db.1')
   const backUp = async (start: string): Promise<void> => {
     const list = 'docker ps --quiet --filter label=stop-during-backup'
-    const script = `db=$(${list}); docker stop $db; sleep 2; cp /data/rows /; test -z "$(${list})"; ${start}`
+    const script = `db=$(${list}); docker stop $db; sleep 2; busybox cp /data/rows /; test -z "$(${list})"; ${start}`
     await m1.docker('exec', 'saved_backup.1', 'sh', '-ec', script)
     await eventually('the database', async () => (await inspect('saved_db.1')).State.Health?.Status === 'healthy')
     await eventually('a stack without problems', async () => (await scene.problemsOf('saved')).length === 0)

@@ -17,6 +17,7 @@ const STACK: StackSketch = {
   services: {
     db: {},
     web: { replicas: 3, port: 80, needs: { db: 'HEALTHY' } },
+    once: { port: 81, lacksPolicy: true, keys: { neverRestarts: true } },
     agent: { replicas: 'global' },
   },
 }
@@ -71,6 +72,7 @@ class StopRun {
     while (cluster.clock.monotonicMs() < endMs && checkers.violations.length === 0) {
       if (cluster.random.below(2) === 0) await this.#commandStack()
       else await this.#commandReplica()
+      if (cluster.random.below(3) === 0) this.#endReplica()
       const fault = await faults.next()
       if (fault !== undefined) this.#count(fault)
       await this.scene.run(cluster.random.below(5_000))
@@ -157,6 +159,14 @@ class StopRun {
     this.#hold({ service, slot: toSlotKey(task), exempt })
   }
 
+  /** Lets the replica exit that no policy restarts, so that a later start must revive it. */
+  #endReplica(): void {
+    for (const worker of this.scene.cluster.workers) {
+      const taskId = worker.running().find((id) => this.#findTask(id)?.serviceAnnotations?.name === 'shop_once')
+      if (taskId !== undefined) worker.containers.exit(taskId, { exitCode: 1, error: '' })
+    }
+  }
+
   async #endFaults(): Promise<void> {
     const { cluster } = this.scene
     await cluster.healNetwork()
@@ -173,7 +183,7 @@ class StopRun {
     await this.scene.run(5_000)
     this.#holds = []
     await this.#act('start', [])
-    const expected = 4 + cluster.workers.length
+    const expected = 5 + cluster.workers.length
     const countRunning = (): number => cluster.workers.flatMap((worker) => worker.running()).length
     for (let seconds = 0; seconds < 360 && countRunning() !== expected; seconds += 1) await this.scene.run(1_000)
     if (countRunning() !== expected)
