@@ -7,6 +7,7 @@ import { mergeComposeFiles, parseMergedFiles, type ComposeFile } from '../../sha
 import { formatYaml, longForm } from '../../shared/compose/long-form.ts'
 import { networksOf } from '../../shared/compose/names.ts'
 import { selectEnabled } from '../../shared/compose/profiles.ts'
+import { listWithDependencies, requireService } from '../../shared/compose/selection.ts'
 import { tree, type Tree } from '../../shared/compose/values.ts'
 import type { Cli, CommandSpec, OptionValues } from '../command.ts'
 import { writeOutput } from '../output-file.ts'
@@ -70,7 +71,8 @@ async function render(cli: Cli, names: readonly string[], options: OptionValues)
 
 /** Keeps the named services with their dependencies, or else those of the active profiles. */
 function withSelectedServices(file: ComposeFile, names: readonly string[]): ComposeFile {
-  const keys = new Set(names.length > 0 ? names : selectEnabled(file.project, file.environment).keys())
+  for (const name of names) requireService(file, name)
+  const keys = names.length > 0 ? listWithDependencies(file, names) : selectEnabled(file.project, file.environment)
   const isSelected = ([key]: readonly [string, unknown]): boolean => keys.has(key)
   const written = Object.entries(tree(file.tree['services'])).filter(isSelected)
   return {

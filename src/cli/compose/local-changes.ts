@@ -19,7 +19,7 @@ export async function describeUnappliedChanges(
   const services = new Set(findServices(project, names).map(({ Spec }) => Spec.Name))
   if (services.size === 0) return []
   try {
-    return hasComposeFile(project.source) ? await compare(cli, project, services) : []
+    return hasComposeFile(project.source) ? await compare(cli, project, names, services) : []
   } catch (error) {
     const problem = 'WARNING: a restart sends no local files, and they could not be compared with the deployed ones:'
     return [problem, ...messageOf(error).split('\n')]
@@ -29,12 +29,14 @@ export async function describeUnappliedChanges(
 async function compare(
   cli: Cli,
   { stack, source }: OpenedProject,
+  names: readonly string[],
   services: ReadonlySet<unknown>,
 ): Promise<readonly string[]> {
   const { readProject } = await import('../stack/project.ts')
   // The remarks on the Compose file belong to a deployment.
   const stderr = new Writable({ write: (_chunk, _encoding, done) => done() }) as NodeJS.WriteStream
-  const { request } = await readProject({ ...cli, stderr }, stack, { resolveImage: 'changed' }, false, source)
+  const scope = { services: names, withDependencies: false }
+  const { request } = await readProject({ ...cli, stderr }, stack, { resolveImage: 'changed' }, false, source, scope)
   const { Changes } = await cli
     .client()
     .call('POST /stacks/{name}/plan', { params: stackParams(stack), body: request, signal: cli.signal })

@@ -154,7 +154,8 @@ class LogPrinter {
   }
 
   #toName(replica: Replica): string {
-    return toContainerName(replica).replace(`${this.#stack}-`, '')
+    const name = toContainerName(replica)
+    return name === replica.service.ComposeKeys?.ContainerName ? name : name.replace(`${this.#stack}-`, '')
   }
 
   #formatName(name: string): string {

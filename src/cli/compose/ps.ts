@@ -66,8 +66,15 @@ async function listShownReplicas(
 ): Promise<readonly Replica[]> {
   const declared = options['orphans'] === false ? listServiceKeys(project.source) : undefined
   const services = findServices(project, names).filter((service) => declared?.includes(toServiceKey(service)) ?? true)
-  const replicas = await listReplicas(cli, services)
-  return replicas.toSorted((a, b) => toContainerName(a).localeCompare(toContainerName(b), 'en', { numeric: true }))
+  if (services.length === 0) return []
+  const [replicas, state] = await Promise.all([
+    listReplicas(cli, services),
+    cli.client().call('GET /stacks/{name}/state', { params: { name: project.stack } }),
+  ])
+  // After `down`, Compose has no containers. Those of a stack only wait for the next release to discard them.
+  const down = state.Services.filter(({ IsDown, State }) => IsDown && State === 'stopped').map(({ Name }) => Name)
+  const present = replicas.filter(({ service }) => !down.includes(service.Spec.Name))
+  return present.sort((a, b) => toContainerName(a).localeCompare(toContainerName(b), 'en', { numeric: true }))
 }
 
 async function inspect(cli: Cli, replica: Replica): Promise<ContainerInspect | undefined> {

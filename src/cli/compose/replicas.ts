@@ -82,5 +82,6 @@ function toState(task: TaskObject): Replica['state'] {
 
 /** Returns the name that Compose would give the container. `docker exec` and its relatives accept it. */
 export function toContainerName({ service, index }: Replica): string {
-  return `${stackOf(service.Spec.Labels)}-${toServiceKey(service)}-${index}`
+  const numbered = `${stackOf(service.Spec.Labels)}-${toServiceKey(service)}-${index}`
+  return index === 1 ? (service.ComposeKeys?.ContainerName ?? numbered) : numbered
 }

@@ -35,6 +35,8 @@ const NAMES: readonly (readonly [line: string, kind: string])[] = [
   ['service create --secret ', 'secret'],
   ['node update --availability drain ', 'node'],
   ['stack rm ', 'stack'],
+  ['compose -p ', 'stack'],
+  ['compose -f other.yaml logs -f ', 'compose-service'],
   ['volume rm ', 'volume'],
   ['config inspect ', 'config'],
   ['context use ', 'context'],
