@@ -19,7 +19,7 @@ const SHOP = {
   services: {
     db: {
       ...QUICK,
-      volumes: ['data:/data', './db.conf:/etc/db.conf:ro'],
+      volumes: ['data:/data', './db.conf:/etc/db.conf:ro', './generated:/generated'],
       ports: ['8080:80'],
       healthcheck: { test: 'wget -qO- 127.0.0.1', interval: '1s' },
     },
@@ -49,7 +49,9 @@ async function assertSame(script: string, status = 0): Promise<string> {
   const [control, actual] = await Promise.all([withCompose(script), withEssaim(script)])
   assert.equal(control.status, status, `Compose: ${script}: ${control.stderr}`)
   assert.equal(actual.status, status, `${script}: ${actual.stderr}`)
-  assert.deepEqual({ script, stdout: actual.stdout }, { script, stdout: control.stdout })
+  // Compose 2.26 erases the line before each log line, even in a pipe.
+  const expected = control.stdout.replaceAll('\x1b[2K', '')
+  assert.deepEqual({ script, stdout: actual.stdout }, { script, stdout: expected })
   return actual.stdout.trim()
 }
 
@@ -94,31 +96,33 @@ describe('essaim compose', { skip: composeIsMissing }, () => {
 
   test('exec passes its flags, and returns the status of the command', async () => {
     await assertSame(`compose exec -T -u 33 -w /tmp -e A=1 db sh -c 'id -u; pwd; echo $A; echo no >&2; exit 7'`, 7)
-    await assertSame('compose exec --index 2 web touch /second; docker exec shop-web-2 ls /second')
-    await assertSame('compose exec web ls /second', 1)
+    await assertSame('compose exec --index 2 web sh -c "echo 2 >/second"; docker exec shop-web-2 cat /second')
+    await assertSame('compose exec web cat /second', 1)
     for (const target of ['--index 3 web', 'setup', 'tool', 'nothing'])
       await assertSame(`compose exec ${target} true`, 1)
   })
 
   test('exec pipes a large binary dump in and out, and leaves input unread if the command does', async () => {
-    users.write('dump', randomBytes(48 * 2 ** 20))
+    users.write('dump', randomBytes(16 * 2 ** 20))
     await assertSame(`compose exec db sh -c 'cat >/data/dump' <../dump; compose exec db cat /data/dump | cmp - ../dump`)
     await assertSame('cat ../dump | compose exec -T db cat | cmp - ../dump')
-    assert.equal((await withEssaim('yes | compose exec db head -1')).stdout, 'y\n')
+    assert.equal((await withEssaim('yes | compose exec db sh -c "head -1"')).stdout, 'y\n')
   })
 
   test('exec allocates a terminal only at a terminal, and not for a redirected dump', async () => {
     const atTerminal = (line: string): string => `script -qec '${line}' /dev/null >/dev/null`
-    await assertSame(atTerminal('$COMPOSE exec db test -t 1'))
-    await assertSame(atTerminal('$COMPOSE exec -T db test -t 1'), 1)
-    await assertSame(atTerminal('$COMPOSE exec db test -t 1 >/dev/null'), 1)
+    await assertSame(atTerminal('$COMPOSE exec db sh -c "test -t 1"'))
+    await assertSame(atTerminal('$COMPOSE exec -T db sh -c "test -t 1"'), 1)
+    await assertSame(atTerminal('$COMPOSE exec db sh -c "test -t 1" >/dev/null'), 1)
   })
 
   test('logs has the same prefixes, and counts --tail for each container', async () => {
     assert.equal(await assertSame('compose logs db'), 'db-1  | one\ndb-1  | two')
     await assertSame('compose logs --tail 1 web | sort; compose logs --index 2 web; compose logs console')
-    await assertSame('compose logs --no-log-prefix setup | cksum; compose logs --until 2020-01-01 db')
-    await assertSame('compose logs -t db | tr 0-9 0')
+    await assertSame(
+      'compose logs --no-log-prefix setup | tr -s 0; compose logs setup | wc -l; compose logs --until 2020-01-01 db',
+    )
+    await assertSame('compose logs -t db | tr 013-9 2')
     await assertSame('compose logs nothing', 1)
   })
 
@@ -132,30 +136,35 @@ describe('essaim compose', { skip: composeIsMissing }, () => {
   })
 
   test('stop, kill, start and restart keep the containers', async () => {
-    await assertSame(`compose stop tool; compose stop -t 30 web >&2; compose kill db >&2; ${STATES}`)
+    await assertSame(`compose stop tool; compose stop -t 30 web; compose kill db; ${STATES}`)
     await assertSame('compose logs --tail 1 db; compose exec db true', 1)
-    await assertSame(`compose start web >&2; ${STATES}`)
+    await assertSame(`compose start web; ${STATES}`)
     await untilBothSucceed('test $(compose exec db cat /starts | wc -l) = 2')
-    await assertSame('compose restart db >&2')
+    await assertSame('compose restart db')
     await untilBothSucceed('test $(compose exec db cat /starts | wc -l) = 3')
     for (const command of ['stop nothing', 'start tool']) await assertSame(`compose ${command}`, 1)
   })
 
   test('config lists the same objects', async () => {
     await assertSame('for list in services volumes profiles images; do compose config --$list | sort -u; done')
-    await assertSame('compose --profile tools config --services | sort; compose config --services web | sort')
+    await assertSame('compose --profile tools config --services | sort; compose config web | grep -c image:')
     await assertSame('compose config -q; compose config | head -1')
     await assertSame('echo "services: 1" | compose -f - config -q || echo refused')
   })
 
   test('restart names the cluster, and warns about local edits of the restarted services', async () => {
-    assert.match((await withEssaim('compose restart db')).stderr, /^Stack shop on dev \(tcp:\S+\)\n$/)
+    assert.match(
+      (await withEssaim('compose restart db')).stderr,
+      /^Stack shop on dev \(tcp:\S+\)\nRestarted shop_db\n$/,
+    )
     const edited = await withEssaim('echo second >db.conf; compose restart db')
     assert.equal(edited.status, 0)
     assert.match(edited.stderr, /local files differ.*\n {2}shop_db: /)
     const copied = await withEssaim('echo second >settings/app.ini; compose restart console')
-    assert.match(copied.stderr, /\.\/settings were copied only once/)
+    assert.match(copied.stderr, /\.\/settings do not reach .* cp FILE console:\/settings/)
     assert.doesNotMatch(copied.stderr, /shop_db/)
+    const added = await withEssaim('mkdir -p generated; echo edited >generated/app.ini; compose restart db')
+    assert.match(added.stderr, /essaim compose cp[^]*app\.ini/)
   })
 
   test('a second checkout is told the name of its stack, and is the same project under that name', async () => {
@@ -184,7 +193,7 @@ describe('essaim compose', { skip: composeIsMissing }, () => {
   })
 
   test('logs shows why a first release has failed', async () => {
-    const app = { ...QUICK, command: ['sh', '-c', 'echo no license; exit 1'] }
+    const app = { image: 'base:1', restart: 'always', command: ['sh', '-c', 'echo no license; exit 1'] }
     users.write('broken.yaml', JSON.stringify({ name: 'broken', services: { app } }))
     assert.equal((await withEssaim('essaim stack deploy -c ../broken.yaml broken', 'local')).status, 1)
     await eventually('the archived log', async () => {

@@ -2,8 +2,8 @@
 import { conflict } from '../../shared/base/errors.ts'
 import type { CommandSpec } from '../command.ts'
 import { execCommand } from '../container/exec.ts'
-import { findReplica, openProject } from './project.ts'
-import { INDEX } from './replicas.ts'
+import { findServices, openProject } from './project.ts'
+import { INDEX, listReplicas, selectIndex } from './replicas.ts'
 
 export const exec: CommandSpec = {
   name: 'exec',
@@ -25,9 +25,11 @@ export const exec: CommandSpec = {
   async run(cli, [service = '', ...command], options) {
     const { detach, env, index, interactive, privileged, user, workdir } = options
     const project = await openProject(cli, options, 'use')
-    const replica = await findReplica(cli, project, service, options)
+    const replicas = selectIndex(await listReplicas(cli, findServices(project, [service])), options)
     // The node knows best whether a restarting container runs at this moment.
-    if (replica?.state !== 'running' && replica?.state !== 'restarting') {
+    const replica =
+      replicas.find(({ state }) => state === 'running') ?? replicas.find(({ state }) => state === 'restarting')
+    if (replica === undefined) {
       const which = typeof index === 'string' ? ` container #${index}` : ''
       throw conflict('service-not-running', `service "${service}" is not running${which}`)
     }

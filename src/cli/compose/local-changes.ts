@@ -1,55 +1,72 @@
 /** In Compose, a restart shows a container the edits of its mounted files. In a cluster, only a release sends them. */
 import { Writable } from 'node:stream'
+import type { ReleaseChange, ReleaseRequest } from '../../shared/api-types/releases.ts'
 import { messageOf } from '../../shared/base/errors.ts'
+import { containerOf } from '../../shared/compose/specs.ts'
 import type { Cli } from '../command.ts'
 import { stackParams } from '../stack/options.ts'
-import { describeCopiedDirectories } from '../stack/release-commands.ts'
 import { hasComposeFile } from './files.ts'
-import { findServices, type OpenedProject } from './project.ts'
+import type { OpenedProject } from './project.ts'
 
 /**
  * Returns warnings if the local files of services differ from the deployed ones, or cannot be compared with them.
- * @param names as the Compose file has them. Without any, all services of the stack are compared
+ * @param services as the Compose file names them. Without any, all services are compared
  */
 export async function describeUnappliedChanges(
   cli: Cli,
   project: OpenedProject,
-  names: readonly string[],
+  services: readonly string[],
 ): Promise<readonly string[]> {
-  const services = new Set(findServices(project, names).map(({ Spec }) => Spec.Name))
-  if (services.size === 0) return []
   try {
-    return hasComposeFile(project.source) ? await compare(cli, project, names, services) : []
+    if (!hasComposeFile(project.source)) return []
+    const body = await readRequest(cli, project, services)
+    const params = stackParams(project.stack)
+    const { Changes } = await cli.client().call('POST /stacks/{name}/plan', { params, body, signal: cli.signal })
+    return [...describeDifferences(Changes), ...describeUnsentDirectories(project.stack, body)]
   } catch (error) {
-    const problem = 'WARNING: a restart sends no local files, and they could not be compared with the deployed ones:'
-    return [problem, ...messageOf(error).split('\n')]
+    return [
+      'WARNING: your local files may differ from the deployed ones, and a restart does not send them.',
+      'To change a file in a volume, use "essaim compose cp". For other changes, use "up -d", which would now report:',
+      ...messageOf(error)
+        .split('\n')
+        .map((line) => `  ${line}`),
+    ]
   }
 }
 
-async function compare(
+async function readRequest(
   cli: Cli,
   { stack, source }: OpenedProject,
-  names: readonly string[],
-  services: ReadonlySet<unknown>,
-): Promise<readonly string[]> {
+  services: readonly string[],
+): Promise<ReleaseRequest> {
   const { readProject } = await import('../stack/project.ts')
   // The remarks on the Compose file belong to a deployment.
   const stderr = new Writable({ write: (_chunk, _encoding, done) => done() }) as NodeJS.WriteStream
-  const scope = { services: names, withDependencies: false }
+  const scope = { services, withDependencies: false }
   const { request } = await readProject({ ...cli, stderr }, stack, { resolveImage: 'changed' }, false, source, scope)
-  const { Changes } = await cli
-    .client()
-    .call('POST /stacks/{name}/plan', { params: stackParams(stack), body: request, signal: cli.signal })
+  return request
+}
 
-  const differences = Changes.flatMap(({ Kind, Name, Fields = [] }) => {
-    const fields = new Set(Fields.map(({ Field }) => Field))
-    return Kind === 'service' && services.has(Name) && fields.size > 0 ? `  ${Name}: ${[...fields].join(', ')}` : []
+function describeDifferences(changes: readonly ReleaseChange[]): readonly string[] {
+  const differences = changes.flatMap(({ Action, Kind, Name, Fields = [] }) => {
+    const fields = [...new Set(Fields.map(({ Field }) => Field))]
+    return Action === 'update' && Kind === 'service' && fields.length > 0 ? `  ${Name}: ${fields.join(', ')}` : []
   })
+  if (differences.length === 0) return []
   const warning =
     'WARNING: your local files differ from the deployed ones. A restart does not apply them, but "up -d" does:'
-  const Services = request.Services.filter(({ Spec }) => services.has(Spec['Name']))
-  return [
-    ...(differences.length > 0 ? [warning, ...differences] : []),
-    ...describeCopiedDirectories({ ...request, Services }),
-  ]
+  return [warning, ...differences]
+}
+
+/** The untracked files of these directories belong to production, so no plan shows an edit of the local copy. */
+function describeUnsentDirectories(stack: string, { Services }: ReleaseRequest): readonly string[] {
+  return Services.flatMap(({ Spec }) => {
+    const service = String(Spec['Name']).replace(`${stack}_`, '')
+    return (containerOf(Spec).Mounts ?? []).flatMap(({ Target = '', VolumeOptions }) => {
+      const { Directory = '', Untracked } = VolumeOptions?.Seed ?? {}
+      if (Untracked !== 'copy' && Untracked !== 'skip') return []
+      const command = `essaim compose cp FILE ${service}:${Target}`
+      return `Your edits of untracked files in ${Directory} do not reach its volume. To send one, use "${command}"`
+    })
+  })
 }

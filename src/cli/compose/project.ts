@@ -11,7 +11,7 @@ import { readSource, type ProjectSource } from '../stack/source.ts'
 import type { ServiceObject } from '../swarm-types.ts'
 import { listServiceKeys, loadForStack } from './files.ts'
 import { confirmOtherProject, requireNoOtherName } from './identity.ts'
-import { listReplicas, listServices, selectIndex, type Replica } from './replicas.ts'
+import { listServices } from './replicas.ts'
 
 /** The flags before the command's name. */
 export const PROJECT_FLAGS: readonly OptionSpec[] = [
@@ -114,18 +114,4 @@ export function findServices(project: OpenedProject, names: readonly string[]): 
  */
 export async function loadProject(cli: Cli, { stack, source }: Project): Promise<ComposeFile> {
   return (await loadForStack(cli, source, stack)).file
-}
-
-/**
- * Returns the replica that `--index` names. Without that flag, it is the first one that runs, or else the first one.
- * @throws not-found `service-not-found`
- */
-export async function findReplica(
-  cli: Cli,
-  project: OpenedProject,
-  service: string,
-  options: OptionValues,
-): Promise<Replica | undefined> {
-  const replicas = selectIndex(await listReplicas(cli, findServices(project, [service])), options)
-  return replicas.find(({ state }) => state === 'running') ?? replicas[0]
 }

@@ -1,7 +1,7 @@
 /** `essaim compose stop`, `start`, `restart` and `kill`. */
 import pLimit from 'p-limit'
 import type { StackAction } from '../../shared/api-types/stops.ts'
-import { conflict, messageOf, notFound } from '../../shared/base/errors.ts'
+import { conflict, hasCode, messageOf, notFound } from '../../shared/base/errors.ts'
 import type { Cli, CommandSpec, OptionValues } from '../command.ts'
 import { toLines } from '../output/releases.ts'
 import { NO_DEPS, parseSeconds, runStackAction, TIMEOUT, WAIT, type ActionOptions } from '../stack/stops.ts'
@@ -47,13 +47,16 @@ export const restart: CommandSpec = {
   options: [NO_DEPS, TIMEOUT],
   async run(cli, Services, options) {
     const project = await openProject(cli, options, 'interrupt')
+    const warn = async () => cli.stderr.write(toLines(await describeUnappliedChanges(cli, project, Services)))
     try {
       await runAction(cli, project, 'restart', { Services, NoDeps: options['deps'] === false, ...readTimeout(options) })
-      return 0
-    } finally {
+    } catch (error) {
       // A service may fail precisely because it lacks the user's fix.
-      if (!cli.signal.aborted) cli.stderr.write(toLines(await describeUnappliedChanges(cli, project, Services)))
+      if (hasCode(error, 'action-incomplete')) await warn()
+      throw error
     }
+    await warn()
+    return 0
   },
 }
 
@@ -97,14 +100,16 @@ export async function runAction(
 ): Promise<void> {
   const { Services: names = [] } = options
   if (project.services.length === 0) throw notFound('stack', `nothing found in stack: ${project.stack}`)
-  if (names.length === 0) return runStackAction(cli, project.stack, action, options)
+  // As in Compose, progress stays out of the output of a script that also writes a dump.
+  const reporting = { ...cli, stdout: cli.stderr }
+  if (names.length === 0) return runStackAction(reporting, project.stack, action, options)
 
   const undeployed = names.find((name) => findServices(project, [name]).length === 0)
   if (undeployed !== undefined && action !== 'stop')
     throw notFound('service-not-found', `service "${undeployed}" has no container to ${action}; "up" creates it`)
   const Services = findServices(project, names).map(({ Spec }) => Spec.Name)
   // An empty list would mean all services.
-  if (Services.length > 0) await runStackAction(cli, project.stack, action, { ...options, Services })
+  if (Services.length > 0) await runStackAction(reporting, project.stack, action, { ...options, Services })
 }
 
 /** Prints the result for each replica, and returns whether all have got the signal. */

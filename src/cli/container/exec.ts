@@ -2,7 +2,7 @@
 import { addAbortSignal } from 'node:stream'
 import type { CommandSpec, OptionValues } from '../command.ts'
 import { readEnvFile } from '../service/values.ts'
-import { unavailable } from '../../shared/base/errors.ts'
+import { systemErrorCode, unavailable } from '../../shared/base/errors.ts'
 import { envEntry } from '../../shared/syntax/entries.ts'
 import { given, Flags, type Json } from '../parse/given-flags.ts'
 import { checkTty, consoleSize, copyStreams, followWindowSize } from './terminal.ts'
@@ -81,6 +81,10 @@ export const execCommand: CommandSpec = {
     const { ExitCode } = await client.call('GET /exec/{id}/json', { params: { id: Id } })
     if (ExitCode === null)
       throw unavailable('exec-disconnected', 'the connection was lost, and the command may still be running')
+    // A command that leaves input unread may cause a reset. Otherwise the end of its output, such as a dump, is lost.
+    const hasSentInput = stdin && cli.stdin.readableDidRead
+    if (ExitCode === 0 && !hasSentInput && systemErrorCode(socket.errored) === 'ECONNRESET')
+      throw unavailable('exec-disconnected', 'the connection was lost, so the output may be incomplete')
     return ExitCode
   },
 }

@@ -254,7 +254,7 @@ async function makePlan(cli: Cli, stack: string, body: Request): Promise<Release
 }
 
 /** Explains an empty plan to a user who has edited a file that git ignores. No warning names such files. */
-export function describeCopiedDirectories({ Services }: ReleaseRequest): readonly string[] {
+function describeCopiedDirectories({ Services }: ReleaseRequest): readonly string[] {
   const mounts = Services.flatMap(({ Spec }) => containerOf(Spec).Mounts ?? [])
   const seeds = mounts.flatMap(({ VolumeOptions }) => VolumeOptions?.Seed ?? [])
   const directories = new Set(seeds.filter(({ Untracked }) => Untracked === 'copy').map(({ Directory }) => Directory))
