@@ -168,7 +168,7 @@ describe('essaim compose', { skip: composeIsMissing }, () => {
   })
 
   test('a second checkout is told the name of its stack, and is the same project under that name', async () => {
-    const refused = await withEssaim('cp -r . ../second; cd ../second; compose ps')
+    const refused = await withEssaim('cp -r . ../second; cd ../second; compose up -d')
     assert.equal(refused.status, 1)
     assert.match(refused.stderr, /already runs as the stack shop/)
     const named = await withEssaim(`cd ../second; compose -p second ps -q
@@ -190,6 +190,21 @@ describe('essaim compose', { skip: composeIsMissing }, () => {
     assert.match(stdout, /shop-db-1 .* Up [^]*shop-web-1 .* Exited \(0\)[^]*db-1 {2}\| one/)
     for (const command of ['exec db true', '-p shop kill db', '-p shop kill -s HUP db'])
       assert.equal((await withEssaim(`compose ${command}`, 'guest')).status, 1, command)
+  })
+
+  test('a stack that has recorded no project is recognised by its services and images', async () => {
+    const toFile = (name: string, image: string): string => JSON.stringify({ name, services: { forum: { image } } })
+    users.write('stock.yaml', JSON.stringify({ version: '3.8', services: { forum: { image: 'base:1' } } }))
+    await users.run('local', 'docker stack deploy --resolve-image never -c stock.yaml stock')
+    const run = (file: string, command: string) => withEssaim(`echo '${file}' | compose -f - ${command}`, 'local')
+    assert.match((await run(toFile('clone', 'base:2'), 'ps')).stderr, /already runs as the stack stock/)
+    assert.equal((await run(toFile('clone', 'other'), 'ps')).status, 0)
+    assert.match((await run(toFile('stock', 'other'), 'kill')).stderr, /belong to another project/)
+    assert.match((await run(toFile('stock', 'base:2'), 'kill')).stderr, /Stopped stock_forum/)
+  })
+
+  test('ps lists nothing after down', async () => {
+    assert.equal(await assertSame('compose down >&2; compose ps -aq'), '')
   })
 
   test('logs shows why a first release has failed', async () => {

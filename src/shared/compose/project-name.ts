@@ -22,19 +22,32 @@ export function findProjectName(named: readonly string[], options: SearchOptions
   const { workingDir, envFiles } = locateProject(files, options)
   const environment = withEnvFiles({ ...options, defaults: new Map() }, workingDir, envFiles)
   const ofEnvFiles = environment['COMPOSE_PROJECT_NAME']
+  if (named.length === 0) requireSameName(ofEnvFiles, options)
   if (ofEnvFiles) return checkProjectName(ofEnvFiles)
 
   // The other keys may need variables that the cluster keeps under this very name.
   const keepsTemplate = ([key]: Path): boolean => key !== 'name'
   const documents = files.map((file) => readDocument(file, { ...options, environment, keepsTemplate }))
-  const written = documents.map(({ tree }) => parseText(tree['name'])).findLast(Boolean)
-  const name = normalize(written ?? '') || normalize(basename(workingDir))
+  const written = documents.map(({ tree }) => parseText(tree['name'])).findLast((each) => each !== undefined)
+  const name = normalize(written ?? basename(workingDir))
   if (name !== '') return name
-  throw invalidArgument('project-name', `the directory ${workingDir} gives no project name; choose one with -p`)
+  throw invalidArgument('project-name', `the name of the project in ${workingDir} is empty; choose one with -p`)
+}
+
+/**
+ * In a subdirectory of the project, Compose also reads the `.env` there, and a release does not. If that file names
+ * another project, such as a staging one, the command must not act on this one.
+ */
+function requireSameName(ofProject: string | undefined, options: SearchOptions): void {
+  const { workingDir, envFiles } = locateProject([], options)
+  const name = withEnvFiles({ ...options, defaults: new Map() }, workingDir, envFiles)['COMPOSE_PROJECT_NAME']
+  if (!name || name === ofProject) return
+  const problem = `.env names the project ${name}, but is not in the project's directory`
+  throw invalidArgument('project-name', `${problem}; to use it, add "--env-file .env" after "compose"`)
 }
 
 /** Returns a name that the user has chosen. @throws invalid-argument `project-name` if Compose would refuse it */
-export function checkProjectName(name: string): string {
+function checkProjectName(name: string): string {
   if (name === normalize(name)) return name
   const rule = 'use only lowercase letters, digits, hyphens and underscores, and start with a letter or digit'
   throw invalidArgument('project-name', `invalid project name "${name}": ${rule}`)

@@ -41,6 +41,8 @@ const FILES: Readonly<Record<string, string>> = {
   '/_My Shop.2/compose.yaml': 'services: {web: {image: "web:${TAG:?}"}}',
   '/named/compose.yaml': 'name: blog-${STAGE:-dev}',
   '/named/last.yaml': 'name: last',
+  '/named/unset.yaml': 'name: ${UNSET}',
+  '/named/staging/.env': 'COMPOSE_PROJECT_NAME=staging',
   '/named/live.env': 'STAGE=live\nTAG=2',
   '/dotenv/compose.yaml': 'name: ignored',
   '/dotenv/.env': 'COMPOSE_PROJECT_NAME=wiki\nTAG=1',
@@ -60,6 +62,12 @@ test("a project's name comes from the shell, its env files, its last file or its
   const withName = (name: string) => inDirectory('/dotenv', { environment: { COMPOSE_PROJECT_NAME: name } })
   assert.equal(findProjectName([], withName('mine')), 'mine')
   assert.throws(() => findProjectName([], withName('Mine')), { code: 'project-name' })
+})
+
+test('a name that is empty, or comes from the .env of a subdirectory, never leads to the default stack', () => {
+  assert.throws(() => findProjectName(['unset.yaml'], inDirectory('/named')), { code: 'project-name' })
+  assert.throws(() => findProjectName([], inDirectory('/named/staging')), { code: 'project-name' })
+  assert.equal(findProjectName([], inDirectory('/named/staging', { envFiles: ['.env'] })), 'staging')
 })
 
 test('--project-directory chooses the .env, and --env-file replaces it', () => {
