@@ -2,7 +2,7 @@
  * Runs the same scripts with Docker Compose on dockerd, and with `essaim compose`. Essaim's user is a deployer on
  * another machine, and the tasks run on a worker. Standard output and the exit status must be the same.
  */
-// Needs: dockerd
+// Needs: dockerd git
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
 import { after, before, describe, test } from 'node:test'
@@ -119,11 +119,11 @@ describe('essaim compose', { skip: composeIsMissing }, () => {
   test('logs has the same prefixes, and counts --tail for each container', async () => {
     assert.equal(await assertSame('compose logs db'), 'db-1  | one\ndb-1  | two')
     await assertSame('compose logs --tail 1 web | sort; compose logs --index 2 web; compose logs console')
-    await assertSame(
-      'compose logs --no-log-prefix setup | tr -s 0; compose logs setup | wc -l; compose logs --until 2020-01-01 db',
-    )
+    await assertSame('compose logs --no-log-prefix setup | grep 07 | cksum; compose logs --until 2020-01-01 db')
     await assertSame('compose logs -t db | tr 013-9 2')
     await assertSame('compose logs nothing', 1)
+    // Compose 2.26 loses this line.
+    assert.match((await withEssaim('compose logs setup')).stdout, /7\nsetup-1 {2}\| no line feed\n$/)
   })
 
   test('logs --follow shows each line once, and kill --signal reloads a server', async () => {
@@ -142,7 +142,9 @@ describe('essaim compose', { skip: composeIsMissing }, () => {
     await untilBothSucceed('test $(compose exec db cat /starts | wc -l) = 2')
     await assertSame('compose restart db')
     await untilBothSucceed('test $(compose exec db cat /starts | wc -l) = 3')
-    for (const command of ['stop nothing', 'start tool']) await assertSame(`compose ${command}`, 1)
+    await assertSame('compose stop nothing', 1)
+    // Compose starts nothing either, but exits with 0.
+    assert.equal((await withEssaim('compose start tool')).status, 1)
   })
 
   test('config lists the same objects', async () => {
@@ -182,7 +184,7 @@ describe('essaim compose', { skip: composeIsMissing }, () => {
     assert.equal(refused.status, 1)
     assert.match(refused.stderr, /belong to another project[^]*"-p shop"/)
     await withEssaim(`echo y | script -qec '$COMPOSE -f ../other.yaml stop web' /dev/null`)
-    assert.equal((await withEssaim('compose ps --services')).stdout, 'console\ndb\n')
+    assert.equal((await withEssaim('compose ps --services')).stdout, 'db\nconsole\n')
   })
 
   test('a viewer can list containers and read logs, but not enter or signal them', async () => {
@@ -201,6 +203,24 @@ describe('essaim compose', { skip: composeIsMissing }, () => {
     assert.equal((await run(toFile('clone', 'other'), 'ps')).status, 0)
     assert.match((await run(toFile('stock', 'other'), 'kill')).stderr, /belong to another project/)
     assert.match((await run(toFile('stock', 'base:2'), 'kill')).stderr, /Stopped stock_forum/)
+  })
+
+  test('restart notices edits of code, secrets and tracked files, and logs follows their release', async () => {
+    const app = { ...QUICK, image: undefined, build: '.', secrets: ['key'], volumes: ['./conf:/conf'] }
+    users.write('built.yaml', JSON.stringify({ services: { app }, secrets: { key: { file: 'key' } } }))
+    const run = (script: string) => users.run('local', `mkdir -p built/conf; cd built\n${script}`)
+    await run(`cp ../built.yaml compose.yaml; printf 'FROM base:1\nCOPY code /' >Dockerfile
+      echo 1 | tee code key conf/app.ini; git init -q; git add .; essaim compose up -d`)
+    assert.doesNotMatch(await run('essaim compose restart 2>&1'), /WARNING/)
+    for (const file of ['code', 'key', 'conf/app.ini']) {
+      const output = await run(`echo 2 >${file}; essaim compose restart 2>&1; echo 1 >${file}`)
+      assert.match(output, /local files differ/, `${file}: ${output}`)
+    }
+    await run(`essaim compose logs -f >../followed &
+      until grep -q two ../followed; do sleep 0.1; done
+      sed -i 's/echo two/echo three/' compose.yaml; essaim compose up -d
+      until grep -q '^app-1  | three' ../followed; do sleep 0.1; done; kill $!`)
+    assert.equal(await run('essaim compose logs'), 'app-1  | one\napp-1  | three')
   })
 
   test('ps lists nothing after down', async () => {

@@ -95,8 +95,7 @@ async function inspect(cli: Cli, replica: Replica): Promise<ContainerInspect | u
 
 function formatRows(rows: readonly Row[], options: OptionValues, nowMs: number): string {
   if (options['quiet'] === true) return toLines(rows.map(containerIdOf).filter((id) => id !== ''))
-  if (options['services'] === true)
-    return toLines([...new Set(rows.map(({ service }) => toServiceKey(service)))].sort())
+  if (options['services'] === true) return toLines([...new Set(rows.map(({ service }) => toServiceKey(service)))])
   const fields = createFields(nowMs, options['trunc'] === false)
   return renderListing(rows, { fields, columns: PS_COLUMNS, format: options['format'] as string | undefined })
 }
