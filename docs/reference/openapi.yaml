@@ -1377,7 +1377,8 @@ paths:
       operationId: postRunsByIdWait
       tags:
         - runs
-      description: Reports each change of a run, and its state every ten seconds. Closing the connection stops and removes the run.
+      description: Reports each change of a run, and its state every ten seconds. Closing the connection stops and removes the
+        run, unless that has started with `Detach`.
       x-role: deployer
       parameters:
         - name: id
@@ -4718,6 +4719,7 @@ components:
             - services
             - variables
             - build
+            - run
           description: "`services` stands for changes of single services, as the stock `docker stack deploy` makes them."
         State:
           $ref: "#/components/schemas/ReleaseState"
@@ -5315,6 +5317,7 @@ components:
             - services
             - variables
             - build
+            - run
           description: "`services` stands for changes of single services, as the stock `docker stack deploy` makes them."
         Selected:
           description: "For a partial release: the services that it was asked to deploy or build."
@@ -5655,6 +5658,9 @@ components:
           description: Accepts exactly these `Questions`, until a release of the stack completes. Empty if the request needs no
             further consent.
           type: string
+        NeedsRelease:
+          description: "With `Run`: whether the command needs this release. Otherwise, send the request as the run's `Project`."
+          type: boolean
         NewHostDirectories:
           description: The host directories that the release creates, with their owners.
           type: array
@@ -5733,6 +5739,172 @@ components:
         - ID
         - Text
       description: A risk that needs the user's consent, such as starting an older database on newer files.
+    ReleaseRequest:
+      type: object
+      properties:
+        Confirmed:
+          description: The plan's `Token`, if the user accepts its risks. `local-variables` accepts that one risk. The list also
+            has the flags `upgrade-database`, `pull` and `skip-traffic-check`.
+          type: array
+          items:
+            type: string
+        PlanDigest:
+          description: The `Digest` of the plan that the user has reviewed. The release is refused if its plan is another.
+          type: string
+        TimeoutMs:
+          description: "After this time the release fails, and rolls back. Default: 30 minutes."
+          type: integer
+          format: int64
+        Services:
+          type: array
+          items:
+            $ref: "#/components/schemas/ReleaseService"
+        Unselected:
+          description: "Makes the release partial: the names of the project's other services. The release neither changes, starts,
+            awaits nor prunes them."
+          type: array
+          items:
+            type: string
+        Inactive:
+          description: The services whose profiles are not enabled. They are left alone too, but the release counts as a whole one.
+          type: array
+          items:
+            type: string
+        Rebuild:
+          description: "When an image is built. `changed`, the default: if any input has changed. `changed-files`: the same, but
+            the `BuildArgs` of an earlier build are no change. `missing`: only if the stack has no image for the
+            service. `never`: the release is refused in that case."
+          type: string
+          enum:
+            - changed
+            - changed-files
+            - missing
+            - never
+        BuildOnly:
+          description: The release only builds the images of `Services`, for a later release. It changes no service.
+          type: boolean
+        BuildArgs:
+          description: "With `BuildOnly`: arguments that override those of each build."
+          type: object
+          additionalProperties:
+            type: string
+        StopTimeout:
+          description: "The seconds between the stop signal and SIGKILL for the replaced tasks. Default: their `stop_grace_period`."
+          type: integer
+          minimum: 0
+          maximum: 86400
+          format: int64
+        Networks:
+          type: array
+          items:
+            $ref: "#/components/schemas/ReleaseNetwork"
+        Secrets:
+          type: array
+          items:
+            $ref: "#/components/schemas/ReleaseFile"
+        Configs:
+          type: array
+          items:
+            $ref: "#/components/schemas/ReleaseFile"
+        Sources:
+          type: array
+          items:
+            $ref: "#/components/schemas/ReleaseSource"
+          description: The Compose files as they were written. The cluster keeps them for people, and never interprets them.
+        Commit:
+          description: The commit of the project, with `-dirty` if files differ from it.
+          type: string
+        CommitSubject:
+          type: string
+        CommitAuthor:
+          type: string
+        Project:
+          $ref: "#/components/schemas/ReleaseProject"
+        Variables:
+          description: Without it, a rollback to this release brings its values back, and `ApplyVariables` is refused.
+          $ref: "#/components/schemas/ReleaseVariables"
+        Prune:
+          description: Whether to remove the stack's objects that the request does not have. Volumes are never removed.
+          type: boolean
+        ResolveImage:
+          description: "When a tag is looked up in its registry, as for `--resolve-image`. Default: `always`."
+          type: string
+          enum:
+            - always
+            - changed
+            - never
+        KeepsImages:
+          description: The user does not expect newer images. Without it, a request that changes nothing is refused if the tag of
+            a service without data or `PullPolicy` has moved.
+          type: boolean
+        RegistryAuth:
+          description: The value of the header X-Registry-Auth for each image that needs one.
+          type: object
+          additionalProperties:
+            type: string
+        Run:
+          description: The name of one of the `Services`. The release only prepares a command with its settings, and changes no
+            service that runs. `POST /stacks/{name}/runs` then starts the command.
+          type: string
+        DataFrom:
+          description: A stack from which the volumes of this new stack are filled.
+          type: string
+        AdminOnly:
+          description: Refused if true, because delegation is permanent. Clients of version 0.4 can send it.
+          type: boolean
+        LimitsVariables:
+          description: No stored value has chosen the client's files, variables or images. A delegated stack needs this.
+          type: boolean
+        InputsFrom:
+          description: The release from whose `Inputs` the client has copied `Build` and `Shipped`. A delegated stack builds none.
+          type: integer
+          format: int64
+        SeedFiles:
+          description: "The files that each volume gets as the `Image` of its seed: a `FileList`, and the JSON of its
+            `SeedManifest`, as in src/shared/api-types/seeds.ts. Without them, the plan asks about every file that
+            production could lose."
+          type: array
+          items:
+            type: object
+            properties:
+              Volume:
+                type: string
+              Files:
+                type: array
+                items:
+                  minItems: 2
+                  maxItems: 2
+                  type: array
+                  items:
+                    type: string
+              Manifest:
+                type: string
+            required:
+              - Volume
+              - Files
+        NewHostDirectories:
+          description: The sources of bind mounts that an admin's release may create as directories, if no node has them.
+          type: array
+          items:
+            type: string
+        DataChecks:
+          maxItems: 200
+          type: array
+          items:
+            $ref: "#/components/schemas/DataCheck"
+        Questions:
+          description: The risks that the client has found in the Compose files. The plan lists them with its own.
+          maxItems: 1000
+          type: array
+          items:
+            $ref: "#/components/schemas/ReleaseQuestion"
+      required:
+        - Services
+        - Networks
+        - Secrets
+        - Configs
+        - Sources
+      description: The stack as it should be. Names are those in the cluster, so they begin with the stack's name as a rule.
     ReleaseService:
       type: object
       properties:
@@ -5829,6 +6001,9 @@ components:
             - stop
             - exchange
             - start
+        IsCommand:
+          description: For a `job` that only prepares the command of `Run`.
+          type: boolean
         Name:
           type: string
           description: The service; empty for a step of the whole stack.
@@ -6153,6 +6328,10 @@ components:
           description: The user does not expect newer images. Without it, a request that changes nothing is refused if the tag of
             a service without data or `PullPolicy` has moved.
           type: boolean
+        Run:
+          description: The name of one of the `Services`. The release only prepares a command with its settings, and changes no
+            service that runs. `POST /stacks/{name}/runs` then starts the command.
+          type: string
         DataFrom:
           description: A stack from which the volumes of this new stack are filled.
           type: string
@@ -6788,6 +6967,22 @@ components:
         Point:
           description: Works as `At`, with this entry of the volume's history.
           type: string
+        Release:
+          description: Takes the service's settings from this complete release, whose request had `Run`.
+          type: integer
+          format: int64
+        Project:
+          description: Takes the service's settings from this request with `Run`. Its plan must not have `NeedsRelease`.
+          $ref: "#/components/schemas/ReleaseRequest"
+        NoDeps:
+          description: "After a failed first release: does not start the services that this one needs."
+          type: boolean
+        Detach:
+          description: Once started, the command needs no client. It has a log, which is kept for an hour after its end.
+          type: boolean
+        AutoRemove:
+          description: "With `Detach`: does not keep the command after its end."
+          type: boolean
       required:
         - Service
       additionalProperties: false

@@ -128,6 +128,8 @@ export const ReleaseOrigin = {
   VARIABLES: 3,
   /** BUILD - It only builds images, which a later release takes. From feature level 11. */
   BUILD: 4,
+  /** RUN - Prepares a command of `essaim compose run`. From feature level 11. */
+  RUN: 5,
 } as const;
 
 export type ReleaseOrigin = typeof ReleaseOrigin[keyof typeof ReleaseOrigin];
@@ -138,6 +140,7 @@ export namespace ReleaseOrigin {
   export type SERVICES = typeof ReleaseOrigin.SERVICES;
   export type VARIABLES = typeof ReleaseOrigin.VARIABLES;
   export type BUILD = typeof ReleaseOrigin.BUILD;
+  export type RUN = typeof ReleaseOrigin.RUN;
 }
 
 export const StepKind = {
@@ -1343,6 +1346,10 @@ export interface ReleaseService {
   readonly dependsOn: readonly ReleaseDependency[];
   /** For a step of `pre_start`, the service that it belongs to. Such a job exists only during the release. */
   readonly preStartOf: string;
+  /** It is no step, but the command of `essaim compose run` for that service. Its client starts it after the release. */
+  readonly isCommand?:
+    | boolean
+    | undefined;
   /** Whether the user has set `order` and `failure_action`. A spec cannot tell them from their defaults. */
   readonly hasOrder: boolean;
   readonly hasFailureAction: boolean;
@@ -2005,12 +2012,21 @@ export interface Task_OneOff {
   readonly seenAtMs: number;
   /** Why the cluster has stopped it, or "". */
   readonly endReason: string;
-  /** Its service does not exist, so its spec is that of a failed release. */
+  /** Its service does not exist, so its spec comes from a release or a request. */
   readonly fromRelease: boolean;
   /** It has no client. It takes the place of a missing service, for as long as a command runs in its stack. */
   readonly isDependency: boolean;
   /** For `stack run --at`. Such a task has no network. */
-  readonly earlier?: Task_EarlierData | undefined;
+  readonly earlier?:
+    | Task_EarlierData
+    | undefined;
+  /** For `compose run --detach`: once started, the task needs no client, and it keeps a log. From feature level 11. */
+  readonly detachment?: Task_Detachment | undefined;
+}
+
+export interface Task_Detachment {
+  /** The task is not kept after its end. */
+  readonly autoRemove: boolean;
 }
 
 export interface Task_EarlierData {
@@ -10754,6 +10770,7 @@ function createBaseReleaseService(): ReleaseService {
     before: undefined,
     dependsOn: [],
     preStartOf: "",
+    isCommand: undefined,
     hasOrder: false,
     hasFailureAction: false,
     wasDatabase: false,
@@ -10791,6 +10808,9 @@ export const ReleaseService = {
     }
     if (message.preStartOf !== "") {
       writer.uint32(42).string(message.preStartOf);
+    }
+    if (message.isCommand !== undefined) {
+      writer.uint32(3520).bool(message.isCommand);
     }
     if (message.hasOrder !== false) {
       writer.uint32(48).bool(message.hasOrder);
@@ -10890,6 +10910,13 @@ export const ReleaseService = {
           }
 
           message.preStartOf = reader.string();
+          continue;
+        case 440:
+          if (tag !== 3520) {
+            break;
+          }
+
+          message.isCommand = reader.bool();
           continue;
         case 6:
           if (tag !== 48) {
@@ -11040,6 +11067,7 @@ export const ReleaseService = {
       : undefined;
     message.dependsOn = object.dependsOn?.map((e) => ReleaseDependency.fromPartial(e)) || [];
     message.preStartOf = object.preStartOf ?? "";
+    message.isCommand = object.isCommand ?? undefined;
     message.hasOrder = object.hasOrder ?? false;
     message.hasFailureAction = object.hasFailureAction ?? false;
     message.wasDatabase = object.wasDatabase ?? false;
@@ -15191,7 +15219,15 @@ export const Task_Predecessor = {
 };
 
 function createBaseTask_OneOff(): Task_OneOff {
-  return { userId: "", seenAtMs: 0, endReason: "", fromRelease: false, isDependency: false, earlier: undefined };
+  return {
+    userId: "",
+    seenAtMs: 0,
+    endReason: "",
+    fromRelease: false,
+    isDependency: false,
+    earlier: undefined,
+    detachment: undefined,
+  };
 }
 
 export const Task_OneOff = {
@@ -15213,6 +15249,9 @@ export const Task_OneOff = {
     }
     if (message.earlier !== undefined) {
       Task_EarlierData.encode(message.earlier, writer.uint32(1202).fork()).ldelim();
+    }
+    if (message.detachment !== undefined) {
+      Task_Detachment.encode(message.detachment, writer.uint32(3522).fork()).ldelim();
     }
     return writer;
   },
@@ -15266,6 +15305,13 @@ export const Task_OneOff = {
 
           message.earlier = Task_EarlierData.decode(reader, reader.uint32());
           continue;
+        case 440:
+          if (tag !== 3522) {
+            break;
+          }
+
+          message.detachment = Task_Detachment.decode(reader, reader.uint32());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -15288,6 +15334,54 @@ export const Task_OneOff = {
     message.earlier = (object.earlier !== undefined && object.earlier !== null)
       ? Task_EarlierData.fromPartial(object.earlier)
       : undefined;
+    message.detachment = (object.detachment !== undefined && object.detachment !== null)
+      ? Task_Detachment.fromPartial(object.detachment)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseTask_Detachment(): Task_Detachment {
+  return { autoRemove: false };
+}
+
+export const Task_Detachment = {
+  encode(message: Task_Detachment, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.autoRemove !== false) {
+      writer.uint32(8).bool(message.autoRemove);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): Task_Detachment {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseTask_Detachment() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 8) {
+            break;
+          }
+
+          message.autoRemove = reader.bool();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<Task_Detachment>): Task_Detachment {
+    return Task_Detachment.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<Task_Detachment>): Task_Detachment {
+    const message = createBaseTask_Detachment() as any;
+    message.autoRemove = object.autoRemove ?? false;
     return message;
   },
 };

@@ -155,6 +155,10 @@ export interface DesiredStack {
   readonly prune: boolean;
   readonly dataFrom: string;
   readonly builds: readonly BuildSpec[];
+  /** See `Run` of the Engine API's request. */
+  readonly run?:
+    | string
+    | undefined;
   /** See `ReleaseContent`. */
   readonly inputsJson: string;
   /** Names of the stack's own files that keep their current data. */
@@ -1139,6 +1143,7 @@ function createBaseDesiredStack(): DesiredStack {
     prune: false,
     dataFrom: "",
     builds: [],
+    run: undefined,
     inputsJson: "",
     keptSecrets: [],
     keptConfigs: [],
@@ -1193,6 +1198,9 @@ export const DesiredStack = {
     }
     for (const v of message.builds) {
       BuildSpec.encode(v!, writer.uint32(162).fork()).ldelim();
+    }
+    if (message.run !== undefined) {
+      writer.uint32(3522).string(message.run);
     }
     if (message.inputsJson !== "") {
       writer.uint32(170).string(message.inputsJson);
@@ -1330,6 +1338,13 @@ export const DesiredStack = {
 
           message.builds.push(BuildSpec.decode(reader, reader.uint32()));
           continue;
+        case 440:
+          if (tag !== 3522) {
+            break;
+          }
+
+          message.run = reader.string();
+          continue;
         case 21:
           if (tag !== 170) {
             break;
@@ -1457,6 +1472,7 @@ export const DesiredStack = {
     message.prune = object.prune ?? false;
     message.dataFrom = object.dataFrom ?? "";
     message.builds = object.builds?.map((e) => BuildSpec.fromPartial(e)) || [];
+    message.run = object.run ?? undefined;
     message.inputsJson = object.inputsJson ?? "";
     message.keptSecrets = object.keptSecrets?.map((e) => e) || [];
     message.keptConfigs = object.keptConfigs?.map((e) => e) || [];

@@ -7,6 +7,8 @@
 /* eslint-disable */
 import _m0 from "protobufjs/minimal.js";
 import { StartRestoreRequest } from "./backup.ts";
+import { Task_Detachment } from "./objects.ts";
+import { ReleaseRequest } from "./releases.ts";
 
 export const protobufPackage = "essaim.v1";
 
@@ -24,7 +26,14 @@ export interface CreateRunRequest {
   readonly workingDir: string;
   readonly tty: boolean;
   /** The restore points and backups that take the place of the service's volumes. */
-  readonly earlier?: StartRestoreRequest | undefined;
+  readonly earlier?:
+    | StartRestoreRequest
+    | undefined;
+  /** See `StackRunRequest` in src/shared/api-types/routes/runs.ts for the rest. */
+  readonly release?: number | undefined;
+  readonly project?: ReleaseRequest | undefined;
+  readonly noDeps?: boolean | undefined;
+  readonly detachment?: Task_Detachment | undefined;
 }
 
 export interface RunStatus {
@@ -50,6 +59,10 @@ function createBaseCreateRunRequest(): CreateRunRequest {
     workingDir: "",
     tty: false,
     earlier: undefined,
+    release: undefined,
+    project: undefined,
+    noDeps: undefined,
+    detachment: undefined,
   };
 }
 
@@ -81,6 +94,18 @@ export const CreateRunRequest = {
     }
     if (message.earlier !== undefined) {
       StartRestoreRequest.encode(message.earlier, writer.uint32(74).fork()).ldelim();
+    }
+    if (message.release !== undefined) {
+      writer.uint32(3520).int64(message.release);
+    }
+    if (message.project !== undefined) {
+      ReleaseRequest.encode(message.project, writer.uint32(3530).fork()).ldelim();
+    }
+    if (message.noDeps !== undefined) {
+      writer.uint32(3536).bool(message.noDeps);
+    }
+    if (message.detachment !== undefined) {
+      Task_Detachment.encode(message.detachment, writer.uint32(3546).fork()).ldelim();
     }
     return writer;
   },
@@ -155,6 +180,34 @@ export const CreateRunRequest = {
 
           message.earlier = StartRestoreRequest.decode(reader, reader.uint32());
           continue;
+        case 440:
+          if (tag !== 3520) {
+            break;
+          }
+
+          message.release = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 441:
+          if (tag !== 3530) {
+            break;
+          }
+
+          message.project = ReleaseRequest.decode(reader, reader.uint32());
+          continue;
+        case 442:
+          if (tag !== 3536) {
+            break;
+          }
+
+          message.noDeps = reader.bool();
+          continue;
+        case 443:
+          if (tag !== 3546) {
+            break;
+          }
+
+          message.detachment = Task_Detachment.decode(reader, reader.uint32());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -179,6 +232,14 @@ export const CreateRunRequest = {
     message.tty = object.tty ?? false;
     message.earlier = (object.earlier !== undefined && object.earlier !== null)
       ? StartRestoreRequest.fromPartial(object.earlier)
+      : undefined;
+    message.release = object.release ?? undefined;
+    message.project = (object.project !== undefined && object.project !== null)
+      ? ReleaseRequest.fromPartial(object.project)
+      : undefined;
+    message.noDeps = object.noDeps ?? undefined;
+    message.detachment = (object.detachment !== undefined && object.detachment !== null)
+      ? Task_Detachment.fromPartial(object.detachment)
       : undefined;
     return message;
   },

@@ -212,7 +212,7 @@ class ComposedManager implements Manager {
         }),
         ...releaseHandlers({ store: this.store, clock, random, usage: this.dispatcher.usage, recordRelease }),
         ...gitHandlers({ store: this.store, clock, random }),
-        ...runHandlers({ store: this.store, random }),
+        ...runHandlers({ store: this.store, random, usage: this.dispatcher.usage }),
         ...stopHandlers({ store: this.store, random }),
         ...tagHandlers({ store: this.store }),
         watchHappenings: this.#history.watch,

@@ -74,14 +74,15 @@ export class ManagerApi implements AsyncDisposable {
     // Nothing here changes the managers.
     const raft = { status: () => ({ members: [] }) } as never
     const parts = { store, raft, clock: systemClock(), random: systemRandom, logger: silentLogger, recoveredAtMs: 0 }
+    const usage = { reports: () => new Map(), samples: () => new Map() }
     const handlers = {
       ...createReplicationHandlers({ ...parts, loop: new ReplicationLoop({ ...parts, issueTicket: () => '' }) }),
       ...cluster.control,
       ...createStatusHandlers(parts),
       ...createMaintenanceHandlers(parts),
-      ...releaseHandlers({ ...parts, usage: { reports: () => new Map(), samples: () => new Map() } }),
+      ...releaseHandlers({ ...parts, usage }),
       ...gitHandlers(parts),
-      ...runHandlers(parts),
+      ...runHandlers({ ...parts, usage }),
       ...stopHandlers(parts),
       ...tagHandlers(parts),
       ...createBuildHandlers({ store, nodeId: '', issueTicket: () => '' }),

@@ -58,6 +58,7 @@ export function desiredStackFromJson(stack: string, sent: Json.SentRelease, vers
     onlyBuilds: sent.BuildOnly === true,
     buildArgs: sent.BuildArgs ?? {},
     inputsFrom: sent.InputsFrom,
+    run: sent.Run,
     variablesJson: sent.Variables && JSON.stringify(sent.Variables),
     projectJson: sent.Project && JSON.stringify(sent.Project),
     commitSubject: toShortLine(sent.CommitSubject),

@@ -7,15 +7,14 @@ import type { RunProgress } from '../../shared/api-types/routes/runs.ts'
 import { bestEffort } from '../../shared/base/best-effort.ts'
 import { sleep, type Clock } from '../../shared/base/clock.ts'
 import { hasClass, invalidArgument } from '../../shared/base/errors.ts'
-import type { ControlClient } from '../control-client.ts'
 import { ownRoute, type RouteCall } from '../own-route.ts'
 import type { ApiRoute } from '../route.ts'
 import { deployerOf, parseTime } from './backups.ts'
+import { checkStackName, toReleaseRequest, type ReleaseRouteDeps } from './releases.ts'
 
 const RETRY_MS = 1_000
 
-export interface RunRouteDeps {
-  readonly control: ControlClient
+export interface RunRouteDeps extends ReleaseRouteDeps {
   readonly clock: Clock
   /**
    * Chooses the restore points or backups for a run with `At` or `Point`. A deployer must get only the data of its own
@@ -37,9 +36,14 @@ export function runRoutes(deps: RunRouteDeps): readonly ApiRoute[] {
   return [
     ownRoute('POST /stacks/{name}/runs', async (ctx) => {
       const { params, body, signal } = ctx
+      const project = await readProject(deps, ctx)
       const earlier = await chooseEarlierData(deps, ctx)
       const request = {
         earlier,
+        project,
+        release: body.Release,
+        noDeps: body.NoDeps,
+        detachment: body.Detach === true ? { autoRemove: body.AutoRemove === true } : undefined,
         stack: params.name,
         service: body.Service,
         command: body.Cmd ?? [],
@@ -57,6 +61,15 @@ export function runRoutes(deps: RunRouteDeps): readonly ApiRoute[] {
       await control.startRun({ reference: params.id }, signal)
     }),
   ]
+}
+
+async function readProject(deps: RunRouteDeps, ctx: RouteCall<'POST /stacks/{name}/runs'>) {
+  const { params, body } = ctx
+  const sources = [body.Project, body.Release, body.At ?? body.Point].filter((each) => each !== undefined)
+  if (sources.length > 1) throw invalidArgument('bad-run', 'use only one of Project, Release, At and Point')
+  if (body.Project === undefined) return undefined
+  checkStackName(params.name)
+  return await toReleaseRequest(ctx, deps, params.name, body.Project)
 }
 
 async function chooseEarlierData(

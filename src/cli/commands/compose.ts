@@ -9,6 +9,7 @@ import { logs } from '../compose/logs.ts'
 import { PROJECT_FLAGS } from '../compose/project.ts'
 import { ps } from '../compose/ps.ts'
 import { pull } from '../compose/pull.ts'
+import { run } from '../compose/run.ts'
 import { kill, restart, start, stop } from '../compose/stops.ts'
 import { UNSUPPORTED, withCommonAdvice } from '../compose/unsupported.ts'
 import { up } from '../compose/up.ts'
@@ -18,7 +19,7 @@ const compose: GroupSpec = {
   name: 'compose',
   help: "Manage a project's stack with the commands of Docker Compose",
   options: PROJECT_FLAGS,
-  commands: [build, config, cp, down, exec, kill, logs, ps, pull, restart, start, stop, up, version].map(
+  commands: [build, config, cp, down, exec, kill, logs, ps, pull, restart, run, start, stop, up, version].map(
     withCommonAdvice,
   ),
   unsupported: UNSUPPORTED,

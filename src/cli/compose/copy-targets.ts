@@ -49,7 +49,7 @@ async function withIdleRun(
 ): Promise<void> {
   const client = cli.client()
   // The entrypoint tells the cluster that this is no second database server. The image need not have the program.
-  const body = { Service: service, Entrypoint: ['true'] }
+  const body = { Service: service, Entrypoint: ['true'], NoDeps: true }
   const { ID } = await client.call('POST /stacks/{name}/runs', { params: { name: stack }, body })
   const left = new AbortController()
   const request = { params: { id: ID }, signal: AbortSignal.any([cli.signal, left.signal]) }

@@ -59,7 +59,7 @@ export interface UpCommand {
 /** @throws invalid-argument `flag` */
 export function withUpFlags(release: ProjectRelease, file: ComposeFile, command: UpCommand): ProjectRelease {
   const { stack, names, options, finished, down } = command
-  const { forceRecreate, alwaysRecreateDeps, pull, timeout } = options
+  const { forceRecreate, alwaysRecreateDeps, timeout } = options
   const named = names.map((name) => toClusterName(file, stack, name))
   const followsDown = release.request.Services.some(({ Spec }) => down.includes(String(Spec['Name'])))
   const mustRecreate = (name: string): boolean => {
@@ -71,10 +71,15 @@ export function withUpFlags(release: ProjectRelease, file: ComposeFile, command:
   const Services = release.request.Services.map((service): ReleaseService => ({
     ...service,
     ...(mustRecreate(String(service.Spec['Name'])) && { Recreate: true }),
-    ...((pull === 'missing' || pull === 'never') && { PullPolicy: 'missing' }),
+    ...toPullPolicy(options),
   }))
   const stopping = typeof timeout === 'string' ? { StopTimeout: parseSeconds(timeout) } : {}
   return { ...release, request: { ...release.request, Services, Rebuild: chooseRebuild(options), ...stopping } }
+}
+
+/** Returns what `--pull` puts in the place of each service's `pull_policy`. */
+export function toPullPolicy({ pull }: OptionValues): Pick<ReleaseService, 'PullPolicy'> {
+  return pull === 'missing' || pull === 'never' ? { PullPolicy: 'missing' } : {}
 }
 
 function chooseRebuild({ build, skipsBuild }: OptionValues): NonNullable<ReleaseRequest['Rebuild']> {

@@ -35,7 +35,7 @@ import {
   UPGRADE,
   WAIT_OPTIONS,
 } from './options.ts'
-import type { ProjectScope } from './project.ts'
+import type { LocalProject, ProjectScope } from './project.ts'
 import type { ProjectSource } from './source.ts'
 import { storeVariables } from './variables.ts'
 
@@ -75,6 +75,8 @@ export const START_OPTIONS: readonly OptionSpec[] = [
 
 /** `essaim compose` also says where the project is, and which part of it to deploy. */
 interface Deployment {
+  /** Is called when the project has been read. If it returns false, no release is made. */
+  readonly needsRelease?: (project: LocalProject) => Promise<boolean>
   readonly stack: string
   readonly source?: ProjectSource
   readonly scope?: ProjectScope
@@ -122,6 +124,7 @@ export async function deployProject(
     cli.stderr.write('No service needs a build.\n')
     return 0
   }
+  if ((await deployment.needsRelease?.(project)) === false) return 0
   const status = await release(recording, { stack: deployment.stack, ...project }, options)
   if (status === 0) cli.stderr.write(project.finalNote)
   const cause = result.Release?.Cause

@@ -52,18 +52,58 @@ export const stackRunCommand: CommandSpec = {
     const { ID, DataTime, RunsServer } = await cli.client().call('POST /stacks/{name}/runs', { params: { name }, body })
     if (DataTime)
       cli.stderr.write(`Using a copy of the data as of ${inSeconds(DataTime)}, ${formatAge(DataTime, cli.now())}.\n`)
-    // Other commands exit with status 0 when their reader leaves. This one is cut off in the middle of its work.
-    cli.stdout.prependListener('error', (error) => {
-      if (systemErrorCode(error) === 'EPIPE') process.exit(BROKEN_PIPE_STATUS)
-    })
-    if (RunsServer !== true) return await new RunSession(cli, ID, Tty).follow()
+    if (RunsServer !== true) return await attachToRun(cli, ID, { tty: Tty, stdin: true })
+    failOnBrokenPipe(cli)
     return await whileServerRuns(cli, ID, async () =>
       execCommand.run(cli, [ID, ...Cmd], { ...options, tty: Tty, interactive: true }),
     )
   },
 }
 
-function toOverrides(flags: Flags, cli: Cli): Omit<StackRunRequest, 'Service'> {
+/** Other commands exit with status 0 when their reader leaves. A run is cut off in the middle of its work. */
+function failOnBrokenPipe(cli: Cli): void {
+  cli.stdout.prependListener('error', (error) => {
+    if (systemErrorCode(error) === 'EPIPE') process.exit(BROKEN_PIPE_STATUS)
+  })
+}
+
+interface RunStreams {
+  readonly tty: boolean
+  /** If false, the command reads an empty input. */
+  readonly stdin: boolean
+}
+
+/**
+ * Starts a run with this terminal or these pipes, and returns its exit status.
+ * @throws failed-precondition `run` if it has none
+ */
+export function attachToRun(cli: Cli, id: string, streams: RunStreams): Promise<number> {
+  failOnBrokenPipe(cli)
+  return new RunSession(cli, id, streams).follow()
+}
+
+/**
+ * Starts a run that was created with `Detach`, and returns when its command has started.
+ * @throws failed-precondition `run` if it cannot start
+ */
+export async function startDetachedRun(cli: Cli, id: string): Promise<void> {
+  const left = new AbortController()
+  const request = { params: { id }, signal: AbortSignal.any([cli.signal, left.signal]) }
+  try {
+    for await (const progress of cli.client().lines('POST /runs/{id}/wait', request)) {
+      if (progress.error !== undefined) throw toRunError(progress.error)
+      if (progress.State === 'running' || progress.ExitCode !== undefined) return
+      if (progress.State === 'ended') throw toRunError(progress.Message)
+      if (progress.State === 'ready') await cli.client().call('POST /runs/{id}/start', request)
+    }
+    throw toRunError('the connection to the cluster has ended')
+  } finally {
+    left.abort()
+  }
+}
+
+/** Reads the flags that replace settings of the service. */
+export function toOverrides(flags: Flags, cli: Cli): Omit<StackRunRequest, 'Service'> {
   const entrypoint = flags.text('entrypoint')
   return {
     Entrypoint: entrypoint === '' ? [''] : splitWords(entrypoint ?? '', '--entrypoint'),
@@ -124,7 +164,7 @@ async function recordOutput(cli: Cli, id: string, signal: AbortSignal): Promise<
 class RunSession {
   readonly #cli: Cli
   readonly #id: string
-  readonly #tty: boolean
+  readonly #streams: RunStreams
   readonly #left = new AbortController()
   readonly #signal: AbortSignal
   readonly #notices = new Set([''])
@@ -133,10 +173,10 @@ class RunSession {
   #isOutputComplete = false
   #stopResizing: (() => void) | undefined
 
-  constructor(cli: Cli, id: string, tty: boolean) {
+  constructor(cli: Cli, id: string, streams: RunStreams) {
     this.#cli = cli
     this.#id = id
-    this.#tty = tty
+    this.#streams = streams
     this.#signal = AbortSignal.any([cli.signal, this.#left.signal])
   }
 
@@ -168,7 +208,7 @@ class RunSession {
     if (!this.#notices.has(Message)) this.#cli.stderr.write(`Waiting: ${toPlainText(Message)}\n`)
     this.#notices.add(Message)
     if (State === 'ready' && this.#copying === undefined) await this.#attachAndStart()
-    if (State === 'running' && this.#tty)
+    if (State === 'running' && this.#streams.tty)
       this.#stopResizing ??= followWindowSize(this.#cli, this.#cli.client(), `/containers/${this.#id}`)
   }
 
@@ -183,7 +223,8 @@ class RunSession {
   }
 
   async #copy(socket: Duplex): Promise<void> {
-    const options = { tty: this.#tty, stdin: true, detachKeys: parseDetachKeys(ESCAPE_KEYS) }
+    if (!this.#streams.stdin && !this.#streams.tty) socket.end()
+    const options = { ...this.#streams, detachKeys: parseDetachKeys(ESCAPE_KEYS) }
     if ((await copyStreams(this.#cli, socket, options)) === 'detached') throw new Error('you have left it')
     this.#isOutputComplete = socket.readableEnded
     // If only this connection has broken, a shell would wait for ever, without its terminal.

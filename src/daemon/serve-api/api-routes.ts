@@ -187,9 +187,9 @@ export function createAdminDeps(
 }
 
 /** @param control has the permissions of the caller */
-export function createRunDeps(parts: RouteParts, control: ControlClient): RunRouteDeps {
+export function createRunDeps(parts: RouteParts, releases: ReleaseRouteDeps): RunRouteDeps {
   return {
-    control,
+    ...releases,
     clock: parts.clock,
     chooseServiceData: async (selector, call) =>
       (await import('../../data/history/index.ts')).chooseServiceData(parts, selector, call),
@@ -225,7 +225,7 @@ function clusterRoutes(parts: RouteParts, control: ControlClient, resolver: Imag
     ...stopRoutes({ control }),
     ...pullRoutes(services),
     ...stackGitRoutes({ control }),
-    ...runRoutes(createRunDeps(parts, control)),
+    ...runRoutes(createRunDeps(parts, services)),
     ...configRoutes({ control }),
     ...swarmVolumeRoutes({ control, clock: parts.clock }),
     ...httpRoutes({ control, proxy: parts.proxy, ...otherNodes(parts) }),

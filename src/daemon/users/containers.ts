@@ -19,6 +19,7 @@ import { meansWholeService } from '../../shared/service-spec/compose-names.ts'
 /** Per user. The oldest is dropped first, and is then not found. */
 const MAX_EXECS = 256
 const READS = ['GET /containers/{id}/json', 'GET /containers/{id}/logs', 'GET /containers/{id}/stats']
+const ENDINGS = ['POST /containers/{id}/stop', 'POST /containers/{id}/kill']
 const ONLY_FOR_RUNS = ['POST /containers/{id}/attach', 'POST /containers/{id}/resize']
 
 export class TaskContainers {
@@ -39,7 +40,8 @@ export class TaskContainers {
       const task = await find(ctx, ctx.params['id'] ?? '')
       if (ONLY_FOR_RUNS.includes(key) && task.oneOff === undefined)
         throw refusal(user, '', 'attach to the task of a service', { advice: 'use "exec" or "stack run"' })
-      if (PROCESS_COMMANDS.includes(key)) requireReplica(user, ctx.params['id'] ?? '', task)
+      const endsOwnRun = task.oneOff !== undefined && ENDINGS.includes(key)
+      if (PROCESS_COMMANDS.includes(key) && !endsOwnRun) requireReplica(user, ctx.params['id'] ?? '', task)
       ctx.params = { id: task.id }
       if (key === 'POST /containers/{id}/exec') await this.#createExec(ctx, user, route, task)
       else if (key === 'GET /containers/{id}/json' && !isOwn(user, task)) ctx.json(200, describe(task))

@@ -67,24 +67,30 @@ export class ScopedRoutes {
    */
   #withTurns({ id }: StoredUser, control: ControlClient): ControlClient {
     const inTurn =
-      (method: 'planRelease' | 'createRelease'): ControlClient['planRelease'] =>
-      (request, signal) =>
+      <Request, Reply>(call: (request: Request) => Promise<Reply>) =>
+      (request: Request, signal?: AbortSignal): Promise<Reply> =>
         this.#plans.run(id, () => {
           signal?.throwIfAborted()
-          return control[method](request)
+          return call(request)
         })
-    return { ...control, planRelease: inTurn('planRelease'), createRelease: inTurn('createRelease') }
+    return {
+      ...control,
+      planRelease: inTurn(control.planRelease),
+      createRelease: inTurn(control.createRelease),
+      createRun: inTurn(control.createRun),
+    }
   }
 
   #create(user: StoredUser, route: ApiRoute): readonly ApiRoute[] {
     const { swarm, clock, clusterLogs } = this.#needs.parts
     const services = createUserDeps(this.#needs.parts, user, this.#images)
     const { control } = services
+    const releases = { ...services, control: this.#withTurns(user, control) }
     return [
       ...systemRoutes(scopedSystem(this.#system, user)),
       ...nodeRoutes({ control }),
       ...serviceRoutes(services),
-      ...releaseRoutes({ ...services, control: this.#withTurns(user, control) }),
+      ...releaseRoutes(releases),
       ...taskRoutes({ control, clusterLogs, localNodeId: () => swarm.identity()?.nodeId }),
       ...secretRoutes({ control }),
       ...stackVariableRoutes({ control }),
@@ -92,7 +98,7 @@ export class ScopedRoutes {
       ...stopRoutes({ control }),
       ...pullRoutes(services),
       ...stackGitRoutes({ control }),
-      ...runRoutes(createRunDeps(this.#needs.parts, control)),
+      ...runRoutes(createRunDeps(this.#needs.parts, releases)),
       ...configRoutes({ control }),
       ...scopedNetworkRoutes(user, control, this.#needs),
       ...swarmVolumeRoutes({ control, clock }),

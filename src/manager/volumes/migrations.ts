@@ -50,8 +50,10 @@ export function listExpectedRuns(view: ReadView, stack: string, number = Infinit
   for (const release of listCompleteReleases(view, stack)) {
     if (release.number > limit) continue
     if (release.rollbackTo > 0) limit = release.rollbackTo
+    // No deployment can repeat a command of `compose run`.
+    const command = view.get('releaseContent', release.id)?.services.find(({ isCommand }) => isCommand)
     for (const run of listMigrationRuns(view, release))
-      if (run.completed && !expected.has(run.name)) expected.set(run.name, run)
+      if (run.completed && run.name !== command?.name && !expected.has(run.name)) expected.set(run.name, run)
   }
   return [...expected.values()]
 }

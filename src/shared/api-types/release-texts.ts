@@ -21,7 +21,8 @@ const isJob = (name: string, steps: readonly ReleaseStep[]): boolean =>
   steps.some(({ Kind, Name }) => Kind === 'job' && Name === name)
 
 /** A job only gets its earlier settings back. "Roll back" would promise that a migration is undone. */
-export function describeStep({ Kind, DataAction, Name }: ReleaseStep, all: readonly ReleaseStep[]): string {
+export function describeStep({ Kind, DataAction, IsCommand, Name }: ReleaseStep, all: readonly ReleaseStep[]): string {
+  if (IsCommand === true) return 'Prepare the command'
   const action = DataAction ?? Kind
   // In a rollback with data, the service starts only after the exchange.
   const startsLater = action === 'update' && all.some((step) => step.DataAction === 'start' && step.Name === Name)
@@ -60,7 +61,7 @@ export function summarizeChanges({ Stack, Changes, RollbackTo, Origin, Selected 
   })
   const shown = names.length > NAMED_CHANGES + 1 ? names.slice(0, NAMED_CHANGES) : names
   const list = shown.join(', ') + (shown === names ? '' : ` and ${names.length - NAMED_CHANGES} more`)
-  if (Origin === 'variables' || Origin === 'build') return `${Origin}: ${list}`
+  if (Origin === 'variables' || Origin === 'build' || Origin === 'run') return `${Origin}: ${list}`
   if (Selected !== undefined) return `partial: ${list}`
   return RollbackTo === undefined
     ? list

@@ -37,6 +37,9 @@ export const UMASK_LEVEL = 11
 /** Needed for the recorded versions of a stack's tags, and for the daily check of tags with its setting. */
 export const STACK_TAGS_LEVEL = 11
 
+/** Needed for `compose run`. An earlier build would deploy the command's service, and stop a detached command. */
+export const COMPOSE_RUN_LEVEL = 11
+
 /** Needed for slot volumes. An earlier build would create an empty volume instead of adopting the anonymous one. */
 export const SLOT_VOLUMES_LEVEL = 10
 

@@ -72,7 +72,8 @@ export function withRecentRelease({ releases, nowMs }: StatusFacts, finding: Pro
   const release = releases.find(({ stack }) => stack === finding.subject?.stack)
   if (release?.state !== ReleaseState.COMPLETE) return finding
   const { stack, number, user, origin, meta, createdAtMs, endedAtMs } = release
-  if (number === 1 || origin === ReleaseOrigin.ROLLBACK || origin === ReleaseOrigin.BUILD) return finding
+  const isPreparatory = origin === ReleaseOrigin.BUILD || origin === ReleaseOrigin.RUN
+  if (number === 1 || origin === ReleaseOrigin.ROLLBACK || isPreparatory) return finding
 
   const afterStartMs = (finding.sinceMs || nowMs) - (meta?.createdAtMs ?? 0)
   if (afterStartMs < 0 || afterStartMs > endedAtMs - createdAtMs + ATTRIBUTION_WINDOW_MS) return finding

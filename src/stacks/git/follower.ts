@@ -89,7 +89,9 @@ const toReported = ({ commit, outcome }: GitBranch): string => `${commit} ${outc
 /** Another attempt at a commit must not undo a rollback or a change by hand that has come after the first. */
 const isOvertaken = ({ head, commit, handledAtMs }: GitBranch, releases: readonly Release[]): boolean =>
   head === commit &&
-  releases.some(({ Origin, CreatedAt }) => Origin !== 'variables' && Date.parse(CreatedAt) > handledAtMs)
+  releases.some(
+    ({ Origin, CreatedAt }) => !['variables', 'build', 'run'].includes(Origin) && Date.parse(CreatedAt) > handledAtMs,
+  )
 
 class Follower {
   readonly #parts: Shared

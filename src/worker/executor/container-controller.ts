@@ -469,8 +469,10 @@ class ContainerController {
   async wait(signal: AbortSignal): Promise<Exit> {
     if (await this.#isLost(signal)) return LOST_WITH_NODE
     const container = await this.#existing()
+    const { oneOff } = this.#task()
+    const hasClient = oneOff?.isDependency === false && oneOff.detachment === undefined
     // A part of its input or output is lost, so it must not count as a success.
-    if (this.#task().oneOff?.isDependency === false && !this.#isCreatedHere) {
+    if (hasClient && !this.#isCreatedHere) {
       await this.#stop(container.Id)
       return LOST_CLIENT
     }

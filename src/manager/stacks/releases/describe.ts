@@ -8,6 +8,7 @@ import { SERVICE } from '../../../shared/service-spec/service.ts'
 import { hasImageBackup } from '../../backup/index.ts'
 import type { ReadView } from '../../store/index.ts'
 import { describeProgress } from './running/progress.ts'
+import { findCommand } from './model/commands.ts'
 import { contentOf, listReleases } from './model/records.ts'
 import { PUBLIC_FIELD } from './model/specs.ts'
 import { listPublishedPorts, listUrls, noteUnservedRoutes } from './model/urls.ts'
@@ -15,7 +16,7 @@ import { readRecord } from './model/variable-record.ts'
 
 // These lists are indexed by the stored enum values.
 const STATES = ['running', 'reverting', 'complete', 'failed', 'cancelled'] as const
-const ORIGINS = ['deploy', 'rollback', 'services', 'variables', 'build'] as const
+const ORIGINS = ['deploy', 'rollback', 'services', 'variables', 'build', 'run'] as const
 const STEP_KINDS = [
   { Kind: 'build' },
   { Kind: 'distribute' },
@@ -48,6 +49,7 @@ export function toReleaseJson(view: ReadView, release: Release, showsValues: boo
   const { origin, commit, endedAtMs, failedTaskId, lastLines } = release
   const changes = JSON.parse(contentOf(view, release).changesJson || '[]') as readonly Json.ReleaseChange[]
   const lostImages = release.lostImages.filter((image) => !hasImageBackup(view, image))
+  const command = findCommand(contentOf(view, release))
   const all = listReleases(view, release.stack)
   const isNewestComplete = all.find(({ state }) => state === ReleaseState.COMPLETE)?.id === release.id
   const isLive = isNewestComplete && all[0]?.id === release.id
@@ -75,6 +77,7 @@ export function toReleaseJson(view: ReadView, release: Release, showsValues: boo
       const Progress = describeProgress(view, release, step, showsValues)
       return {
         ...STEP_KINDS[step.kind],
+        ...(step.name === command?.name && { IsCommand: true }),
         Name: step.name,
         State: STEP_STATES[step.state],
         ...(Progress && { Progress }),

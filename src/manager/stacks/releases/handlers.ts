@@ -52,6 +52,7 @@ const ORIGINS = { desired: ReleaseOrigin.DEPLOY, rollback: ReleaseOrigin.ROLLBAC
 
 function findOrigin({ target }: ReleaseRequest): ReleaseOrigin {
   if (target?.$case === 'desired' && target.value.onlyBuilds) return ReleaseOrigin.BUILD
+  if (target?.$case === 'desired' && target.value.run !== undefined) return ReleaseOrigin.RUN
   return ORIGINS[target?.$case ?? 'desired']
 }
 
@@ -69,7 +70,7 @@ export function releaseHandlers(parts: ReleaseHandlerParts) {
      * @throws invalid-argument `bad-release`; the errors of `planRelease` in plan.ts
      */
     async planRelease(request: ReleaseRequest, call: CallContext): Promise<ReleaseReply> {
-      return reply(plan(parts, request, call).shown)
+      return reply(planOnDraft(parts, request, call).shown)
     },
 
     /**
@@ -193,8 +194,12 @@ function cancel(run: Run, user: string): void {
   run.save()
 }
 
-function plan(
-  { store, random, usage }: ReleaseHandlerParts,
+/**
+ * Plans a release with the caller's permissions, without changing the store.
+ * @throws invalid-argument `bad-release`; the errors of `planRelease` in plan.ts
+ */
+export function planOnDraft(
+  { store, random, usage }: Pick<ReleaseHandlerParts, 'store' | 'random' | 'usage'>,
   request: ReleaseRequest,
   call: CallContext,
 ): PlannedRelease {
@@ -230,7 +235,7 @@ async function create(parts: ReleaseHandlerParts, request: ReleaseRequest, call:
     if (request.git) parts.recordRelease?.(view, request.git, Release.create(), [])
     if (request.git) requireNoStop(view, stack)
   })
-  const planned = plan(parts, request, call)
+  const planned = planOnDraft(parts, request, call)
   requireConsent(planned.shown, request)
   if (request.git === undefined && store.view((view) => isRepetition(view, stack, planned))) {
     await store.update((view) => {
@@ -283,11 +288,9 @@ function renewVariables(view: WriteView, stack: string, { number, content: { var
 }
 
 function isRepetition(view: ReadView, stack: string, planned: PlannedRelease): boolean {
-  const { steps, shown, commit, content, preparations } = planned
+  const { commit, content } = planned
   const [newest] = listReleases(view, stack)
-  const hasWork =
-    steps.some(({ kind }) => kind !== StepKind.DISTRIBUTE) || shown.Changes.length + preparations.length > 0
-  if (newest === undefined || hasWork) return false
+  if (newest === undefined || planned.hasWork) return false
   // The files and the commit of a partial release say nothing about the whole stack, so they are not worth a record.
   if (planned.selection !== undefined) return true
   const isWhole = newest.selection === undefined || newest.origin !== ReleaseOrigin.DEPLOY

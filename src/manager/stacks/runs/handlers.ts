@@ -1,7 +1,7 @@
 /** The calls with which a client creates, follows, starts and removes a command. */
 import { isDeepStrictEqual } from 'node:util'
 import type { Empty, GetRequest } from '../../../../proto/gen/control.ts'
-import { TaskState, type Task } from '../../../../proto/gen/objects.ts'
+import { TaskState, type ReleaseContent, type Task } from '../../../../proto/gen/objects.ts'
 import type { CreateRunRequest, RunStatus } from '../../../../proto/gen/runs.ts'
 import {
   ADMIN,
@@ -14,18 +14,20 @@ import {
   claimOneOff,
 } from '../../../shared/access/index.ts'
 import { endsWithin } from '../../../shared/base/clock.ts'
-import { notFound } from '../../../shared/base/errors.ts'
+import { conflict, notFound } from '../../../shared/base/errors.ts'
+import { COMPOSE_RUN_LEVEL, requireLevel } from '../../../shared/base/feature-level.ts'
 import { newClusterObjectId } from '../../../shared/base/ids.ts'
-import type { Random } from '../../../shared/base/random.ts'
 import { listSources } from '../../backup/restores.ts'
 import { actAs, callerIdOf } from '../../control/as-user.ts'
 import { validateServiceSpec } from '../../control/validate/service.ts'
 import type { CallContext } from '../../rpc/contract.ts'
 import type { OneOffTask } from '../../service-state.ts'
 import type { ReadView, Store, WriteView } from '../../store/index.ts'
+import { planOnDraft, type ReleaseHandlerParts } from '../releases/handlers.ts'
+import { requireConsent } from '../releases/planning/consent.ts'
 import { toEarlierTask } from './earlier-data.ts'
-import { findOneOffTask, removeOneOffTask } from './loop.ts'
-import { prepareModels, type TaskModel } from './model.ts'
+import { findOneOffTask, outlivesClient, removeOneOffTask } from './loop.ts'
+import { prepareModels, type PlannedRun, type TaskModel } from './model.ts'
 import { describeRun, stackOfTask } from './status.ts'
 import { toCommandTask, toDependencyTask } from './tasks.ts'
 
@@ -35,24 +37,21 @@ import { toCommandTask, toDependencyTask } from './tasks.ts'
  */
 const FOLLOW_MS = 10_000
 
-interface RunParts {
-  readonly store: Store
-  readonly random: Random
-}
+type RunParts = Pick<ReleaseHandlerParts, 'store' | 'random' | 'usage'>
 
 export function runHandlers(parts: RunParts) {
   const { store } = parts
   return {
     /**
      * Creates a command's task, which waits for `startRun`.
-     * @throws permission-denied `not-granted`; the errors of `prepareModels`,
-     * `toCommandTask` and `toEarlierTask`
+     * @throws permission-denied `not-granted`; conflict `needs-release`; failed-precondition `feature-level`; the
+     * errors of `planRelease`, `requireConsent`, `prepareModels`, `toCommandTask` and `toEarlierTask`
      */
-    createRun: (request: CreateRunRequest, call: CallContext): Promise<RunStatus> =>
-      store.update((view) => {
-        const { id, oneOff } = createRun(parts, view, request, call)
-        return { taskId: id, state: 'waiting', message: '', ...(oneOff?.earlier?.database && { runsServer: true }) }
-      }),
+    async createRun(request: CreateRunRequest, call: CallContext): Promise<RunStatus> {
+      const planned = planProject(parts, request, call)
+      const { id, oneOff } = await store.update((view) => createRun(parts, view, { ...request, planned }, call))
+      return { taskId: id, state: 'waiting', message: '', ...(oneOff?.earlier?.database && { runsServer: true }) }
+    },
 
     /**
      * Returns the run's status once it differs from `known`, or after `FOLLOW_MS`. Keeps the run alive.
@@ -77,10 +76,14 @@ export function runHandlers(parts: RunParts) {
         return {}
       }),
 
-    /** @throws not-found `no-such-run` */
+    /**
+     * Removes a run whose client has left, unless it is detached.
+     * @throws not-found `no-such-run`
+     */
     removeRun: ({ reference }: GetRequest, call: CallContext): Promise<Empty> =>
       store.update((view) => {
-        removeOneOffTask(view, requireRun(view, reference, call))
+        const task = requireRun(view, reference, call)
+        if (!outlivesClient(task, store.clock.wallMs())) removeOneOffTask(view, task)
         return {}
       }),
   }
@@ -92,13 +95,29 @@ function findCaller(view: WriteView, call: CallContext): Deployer | undefined {
   return user && { user, facts: view, images: [] }
 }
 
+/** Plans the request's project, with all checks of a release. Returns the content that such a release would have. */
+function planProject(
+  parts: RunParts,
+  { stack, project }: CreateRunRequest,
+  call: CallContext,
+): ReleaseContent | undefined {
+  if (project === undefined) return undefined
+  const { shown, content } = planOnDraft(parts, { ...project, stack }, call)
+  if (shown.NeedsRelease !== false)
+    throw conflict('needs-release', `this command now needs a release of ${stack}; try again`)
+  requireConsent(shown, project)
+  return content
+}
+
 /** Creates the tasks of a command and of its missing dependencies. Returns the command's task. */
-function createRun({ store, random }: RunParts, view: WriteView, request: CreateRunRequest, call: CallContext): Task {
+function createRun({ store, random }: RunParts, view: WriteView, request: PlannedRun, call: CallContext): Task {
   const { stack } = request
   const deployer = findCaller(view, call)
   // Authorise first, because the other errors reveal the names of the stack's services.
   const account = deployer && requireEntryPermissions(deployer, stack).user
-  const { model, dependencies } = prepareModels({ view, random, stack }, request.service)
+  if (request.detachment)
+    requireLevel(view.cluster()?.featureLevel ?? 0, COMPOSE_RUN_LEVEL, 'a command can be detached')
+  const { model, dependencies } = prepareModels({ view, random, stack }, request)
   const newIdentity = () => ({ id: newClusterObjectId(random), userId: callerIdOf(call), nowMs: store.clock.wallMs() })
   const add = ({ spec }: TaskModel, requested: Task): void => {
     const asked = { ...spec, task: requested.spec }
@@ -114,7 +133,7 @@ function createRun({ store, random }: RunParts, view: WriteView, request: Create
     ? toEarlierTask(view, model, { ...request, sources }, newIdentity())
     : toCommandTask(view, model, request, newIdentity())
   add(model, command)
-  if (sources) return command
+  if (sources || request.noDeps === true) return command
   for (const dependency of dependencies) add(dependency, toDependencyTask(view, dependency, newIdentity()))
   return command
 }

@@ -1,5 +1,5 @@
 /** Stops the one-off tasks that cannot continue, and removes those that are no longer needed. */
-import { TaskState, type Task } from '../../../../proto/gen/objects.ts'
+import { ReleaseState, TaskState, type Task } from '../../../../proto/gen/objects.ts'
 import type { Clock } from '../../../shared/base/clock.ts'
 import type { Logger } from '../../../shared/base/logger.ts'
 import { RoundLoop, type Cleanup } from '../../round-loop.ts'
@@ -13,6 +13,8 @@ import { findEndReason, stackOfTask } from './status.ts'
 
 /** A command is removed when its client was not seen for this long. That happens when the client's manager dies. */
 const ABANDONED_AFTER_MS = 60_000
+/** A detached command stays this long after its end, so that its user can read its log and its exit status. */
+const DETACHED_KEPT_MS = 3_600_000
 const PERIOD_MS = 1_000
 /** A longer time between two checks means that the clock has jumped, or that the leader has stalled. */
 const MAX_PAUSE_MS = 15_000
@@ -52,7 +54,8 @@ export class RunLoop extends RoundLoop {
     const nowMs = this.#store.clock.wallMs()
     if (nowMs - this.#checkedAtMs > MAX_PAUSE_MS) this.#awakeSinceMs = nowMs
     this.#checkedAtMs = nowMs
-    const isAbandoned = nowMs - Math.max(oneOff.seenAtMs, this.#awakeSinceMs) > ABANDONED_AFTER_MS
+    const hasLostClient = nowMs - Math.max(oneOff.seenAtMs, this.#awakeSinceMs) > ABANDONED_AFTER_MS
+    const isAbandoned = hasLostClient && !outlivesClient(task, nowMs)
     if (oneOff.isDependency ? !isNeeded(view, task) : isAbandoned) {
       removeOneOffTask(view, task)
       return
@@ -60,6 +63,15 @@ export class RunLoop extends RoundLoop {
     const endReason = oneOff.endReason === '' && !isDead(task) ? findEndReason(view, task, nowMs) : undefined
     if (endReason) view.update('task', { ...task, desiredState: TaskState.SHUTDOWN, oneOff: { ...oneOff, endReason } })
   }
+}
+
+/** Returns whether a task stays although its client has left. */
+export function outlivesClient(task: OneOffTask, nowMs: number): boolean {
+  const { detachment, endReason } = task.oneOff
+  if (detachment === undefined || task.desiredState === TaskState.READY) return false
+  const hasEnded = isDead(task) || endReason !== ''
+  if (!hasEnded) return true
+  return !detachment.autoRemove && nowMs - (task.meta?.updatedAtMs ?? 0) < DETACHED_KEPT_MS
 }
 
 /**
@@ -85,7 +97,10 @@ export function findOneOffTask(view: ReadView, id: string): OneOffTask | undefin
 export function removeOneOffTask(view: WriteView, task: OneOffTask): void {
   view.update('task', { ...task, desiredState: TaskState.REMOVE })
   const stack = stackOfTask(task)
-  if (!task.oneOff.fromRelease || listReleases(view, stack).some(isDrivenByLeader)) return
+  const [newest] = listReleases(view, stack)
+  // The next command of a complete release needs the networks again.
+  const needsNetworks = newest !== undefined && (isDrivenByLeader(newest) || newest.state === ReleaseState.COMPLETE)
+  if (!task.oneOff.fromRelease || needsNetworks) return
   const ids = task.spec?.networks.map(({ target }) => target) ?? []
   const own = ids.filter((id) => stackOfSpec(view.get('network', id)?.spec) === stack)
   removeUnused(

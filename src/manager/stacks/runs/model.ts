@@ -1,4 +1,4 @@
-/** Finds the spec for a one-off task, either in a service or in a release that failed to create the service. */
+/** Finds the spec for a one-off task, in a service, in the command of a release, or in a release that has failed. */
 import {
   ReleaseState,
   type ReleaseContent,
@@ -7,6 +7,7 @@ import {
   type ServiceSpec,
   type TaskSpec,
 } from '../../../../proto/gen/objects.ts'
+import type { CreateRunRequest } from '../../../../proto/gen/runs.ts'
 import { imagesIn, nameOf } from '../../../shared/access/index.ts'
 import { isPlaceholder } from '../../../shared/releases/built-images.ts'
 import { failedPrecondition, notFound } from '../../../shared/base/errors.ts'
@@ -17,13 +18,19 @@ import { checkReferences } from '../../control/dependencies.ts'
 import { addNetwork } from '../../control/networks.ts'
 import { isJobMode, listOneOffTasks } from '../../service-state.ts'
 import type { ReadView, WriteView } from '../../store/index.ts'
-import { contentOf, findService, listReleases, stackOfSpec } from '../releases/model/records.ts'
+import { findCommand, listSince } from '../releases/model/commands.ts'
+import { contentOf, findService, isVerified, listReleases, releaseId, stackOfSpec } from '../releases/model/records.ts'
 import { listServices } from '../../stack-index.ts'
 
 export interface TaskModel {
   readonly spec: ServiceSpec & { readonly task: TaskSpec }
-  /** Undefined if the spec comes from a failed release. */
+  /** Undefined if the stack does not have the service. */
   readonly service: Service | undefined
+}
+
+export interface PlannedRun extends CreateRunRequest {
+  /** The result of planning `project`. */
+  readonly planned: ReleaseContent | undefined
 }
 
 export interface ModelContext {
@@ -39,10 +46,13 @@ export interface ModelContext {
  */
 export function prepareModels(
   context: ModelContext,
-  reference: string,
+  { service: reference, release, planned }: PlannedRun,
 ): { readonly model: TaskModel; readonly dependencies: readonly TaskModel[] } {
   const { view, stack } = context
   const names = [`${stack}_${reference}`, reference]
+  const prepared = release === undefined ? planned : findPrepared(context, release)
+  if (prepared !== undefined) return { model: toCommandModel(context, prepared, names), dependencies: [] }
+
   const [service] = names.flatMap((name) => findService(view, stack, name) ?? [])
   if (service?.spec?.task)
     return { model: { spec: { ...service.spec, task: service.spec.task }, service }, dependencies: [] }
@@ -50,11 +60,41 @@ export function prepareModels(
   const [newest] = listReleases(view, stack)
   const content = newest?.state === ReleaseState.FAILED ? contentOf(view, newest) : undefined
   const entry = content?.services.find(({ name }) => names.includes(name))
-  if (content === undefined || entry === undefined) throw explainUnknown(context, reference, content)
+  if (content === undefined || entry === undefined) {
+    const earlier = findEarlierCommand(context, names)
+    if (earlier === undefined) throw explainUnknown(context, reference, content)
+    return { model: toCommandModel(context, earlier, names), dependencies: [] }
+  }
   return {
     model: toModel(context, content, entry),
     dependencies: listMissingDependencies(view, stack, content, entry).map((each) => toModel(context, content, each)),
   }
+}
+
+function findPrepared({ view, stack }: ModelContext, number: number): ReleaseContent {
+  const release = view.get('release', releaseId(stack, number))
+  if (release?.state === ReleaseState.COMPLETE) return contentOf(view, release)
+  throw failedPrecondition('cannot-run', `stack ${stack} has no complete release ${number}`)
+}
+
+/** Finds a service that only `compose run` has defined. Its settings are outdated once the stack has changed. */
+function findEarlierCommand({ view, stack }: ModelContext, names: readonly string[]): ReleaseContent | undefined {
+  const complete = listReleases(view, stack).filter(({ state }) => state === ReleaseState.COMPLETE)
+  return listSince(complete, isVerified)
+    .map((release) => contentOf(view, release))
+    .find((content) => names.includes(findCommand(content)?.preStartOf ?? ''))
+}
+
+/** Gives the command of a release the name of its service, under which its task finds and claims the volumes. */
+function toCommandModel(context: ModelContext, content: ReleaseContent, names: readonly string[]): TaskModel {
+  const command = findCommand(content)
+  if (command === undefined || !names.includes(command.preStartOf))
+    throw failedPrecondition('cannot-run', 'the release has no command for this service; send it as its Run')
+  const name = command.preStartOf
+  const service = findService(context.view, context.stack, name)
+  const { spec } = toModel(context, content, command)
+  const annotations = { name, labels: spec.annotations?.labels ?? {} }
+  return { spec: { ...spec, annotations }, service }
 }
 
 function explainUnknown({ view, stack }: ModelContext, reference: string, failed: ReleaseContent | undefined): Error {
@@ -62,7 +102,7 @@ function explainUnknown({ view, stack }: ModelContext, reference: string, failed
   const known = names.map((name) => name.replace(`${stack}_`, '')).sort()
   const advice =
     known.length > 0
-      ? `it has ${known.join(', ')}. Deploy a service that is only for commands with 0 replicas, and without a profile`
+      ? `it has ${known.join(', ')}. "essaim compose run" also runs the services of your Compose file that are not deployed`
       : '"essaim stack ls" lists the stacks'
   return notFound('service-not-found', `stack ${stack} has no service ${reference}; ${advice}`)
 }

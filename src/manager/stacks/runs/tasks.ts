@@ -11,6 +11,7 @@ import type { ReadView } from '../../store/index.ts'
 import { shouldRun, mayRun, newestFirst } from '../../task-rules/task-life.ts'
 import { GLOBAL_SLOT, trackedMounts } from '../../volumes/mounts.ts'
 import { listGuarded } from '../../volumes/warnings.ts'
+import { withoutClaims } from '../releases/model/commands.ts'
 import type { TaskModel } from './model.ts'
 
 /** Caps the grace period, so that a command that ignores its stop signal cannot delay a restore for long. */
@@ -31,18 +32,14 @@ export function toCommandTask(view: ReadView, found: TaskModel, request: CreateR
   const model = request.earlier === undefined ? { ...found, spec: withAnonymousVolumes(found.spec) } : found
   const { task } = model.spec
   const container = withCommand(containerOf(model.spec) ?? ContainerSpec.create(), request)
-  const reservations = task.resources?.reservations
   const spec: TaskSpec = {
-    ...task,
+    ...withoutClaims(task),
     runtime: { $case: 'container', value: protectDatabase(view, model, container, request) },
-    networks: task.networks.map((config) => ({ ...config, aliases: [], addresses: [] })),
-    // Reserve no CPU or memory: users need a console most when the node with the data is full.
-    resources: task.resources && {
-      ...task.resources,
-      reservations: reservations && { ...reservations, nanoCpus: 0, memoryBytes: 0 },
-    },
   }
-  return { ...toOneOff(view, model, identity, false), spec, desiredState: TaskState.READY }
+  const command = { ...toOneOff(view, model, identity, false), spec, desiredState: TaskState.READY }
+  const { detachment } = request
+  if (detachment === undefined) return command
+  return { ...command, logDriver: task.logDriver, oneOff: command.oneOff && { ...command.oneOff, detachment } }
 }
 
 /** Creates a task that stands in for a missing service, under that service's DNS names. */
@@ -95,7 +92,7 @@ function withCommand(container: ContainerSpec, request: CreateRunRequest): Conta
     user: user || container.user,
     dir: workingDir || container.dir,
     tty,
-    openStdin: true,
+    openStdin: request.detachment === undefined,
     // Drop the service's hostname, or other tasks could resolve it to this task.
     hostname: '',
     healthCheck: { test: ['NONE'] },

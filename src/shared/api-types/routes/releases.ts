@@ -314,6 +314,11 @@ export const ReleaseRequest = z.object({
   KeepsImages: z.optional(FLAG),
   /** The value of the header X-Registry-Auth for each image that needs one. */
   RegistryAuth: z.optional(TEXT_MAP),
+  /**
+   * The name of one of the `Services`. The release only prepares a command with its settings, and changes no service
+   * that runs. `POST /stacks/{name}/runs` then starts the command.
+   */
+  Run: z.optional(TEXT),
   /** A stack from which the volumes of this new stack are filled. */
   DataFrom: z.optional(TEXT),
   /** Refused if true, because delegation is permanent. Clients of version 0.4 can send it. */
@@ -418,6 +423,8 @@ export const ReleasePlan = z.object({
    * consent.
    */
   Token: z.optional(TEXT),
+  /** With `Run`: whether the command needs this release. Otherwise, send the request as the run's `Project`. */
+  NeedsRelease: z.optional(FLAG),
   /** The host directories that the release creates, with their owners. */
   NewHostDirectories: z.optional(z.array(z.object({ NodeID: TEXT, Path: TEXT, UID: z.int(), GID: z.int() }))),
 })
@@ -432,6 +439,8 @@ export const ReleaseStep = z.object({
   Kind: z.enum(['build', 'distribute', 'copy', 'job', 'update', 'remove', 'watch', 'revert']),
   /** For a `copy` that makes restore points, or is a part of the return to them. */
   DataAction: z.optional(z.enum(['point', 'stage', 'stop', 'exchange', 'start'])),
+  /** For a `job` that only prepares the command of `Run`. */
+  IsCommand: z.optional(FLAG),
   /** The service; empty for a step of the whole stack. */
   Name: TEXT,
   State: z.enum(['pending', 'running', 'done', 'failed', 'skipped']),
@@ -452,7 +461,7 @@ export const Release = z.object({
   /** Counts from 1 for each stack. */
   Number: INTEGER,
   /** `services` stands for changes of single services, as the stock `docker stack deploy` makes them. */
-  Origin: z.enum(['deploy', 'rollback', 'services', 'variables', 'build']),
+  Origin: z.enum(['deploy', 'rollback', 'services', 'variables', 'build', 'run']),
   /** For a partial release: the services that it was asked to deploy or build. */
   Selected: z.optional(TEXTS),
   /** For a rollback, the release whose content it has. */

@@ -1,6 +1,7 @@
 /** One-off commands in the services of a stack, and connections to the ports of tasks. */
 import * as z from 'zod/mini'
 import { between, FLAG, INTEGER, TEXT, TEXTS, TIME, type Infer, type RouteTable } from './declaration.ts'
+import { ReleaseRequest } from './releases.ts'
 
 /** A field that is missing or empty keeps the value of the service. */
 export const StackRunRequest = z.strictObject({
@@ -18,6 +19,16 @@ export const StackRunRequest = z.strictObject({
   At: z.optional(TEXT),
   /** Works as `At`, with this entry of the volume's history. */
   Point: z.optional(TEXT),
+  /** Takes the service's settings from this complete release, whose request had `Run`. */
+  Release: z.optional(INTEGER),
+  /** Takes the service's settings from this request with `Run`. Its plan must not have `NeedsRelease`. */
+  Project: z.optional(ReleaseRequest),
+  /** After a failed first release: does not start the services that this one needs. */
+  NoDeps: z.optional(FLAG),
+  /** Once started, the command needs no client. It has a log, which is kept for an hour after its end. */
+  Detach: z.optional(FLAG),
+  /** With `Detach`: does not keep the command after its end. */
+  AutoRemove: z.optional(FLAG),
 })
 export type StackRunRequest = Infer<typeof StackRunRequest>
 
@@ -49,7 +60,8 @@ export const RUN_ROUTES = {
    */
   'POST /stacks/{name}/runs': { role: 'deployer', body: StackRunRequest, status: 201, reply: CreatedRun },
   /**
-   * Reports each change of a run, and its state every ten seconds. Closing the connection stops and removes the run.
+   * Reports each change of a run, and its state every ten seconds. Closing the connection stops and removes the run,
+   * unless that has started with `Detach`.
    */
   'POST /runs/{id}/wait': { role: 'deployer', long: true, lines: RunProgress },
   /** Starts the command of a run. */

@@ -23,6 +23,11 @@ export const SERVICE_EFFECTS = {
     describe: ({ type, name }) => `${type} ${name} is not in the file; --prune removes it`,
   }),
 
+  'unchanged-dependency': defineEffect<{ service: string }>({
+    risk: 'not-applied',
+    describe: ({ service }) => `${service} keeps running with its earlier image; "essaim compose up" changes that`,
+  }),
+
   'kept-file': defineEffect<{ type: 'secret' | 'config'; name: string }>({
     risk: 'not-applied',
     describe: ({ type, name }) => `${type} ${name} stays, because a service uses it or needs it for a rollback`,

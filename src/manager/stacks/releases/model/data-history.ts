@@ -6,8 +6,18 @@ import type { ReadView } from '../../../store/index.ts'
 import { isLost } from '../../../task-rules/task-life.ts'
 import { formatRun, isUndone, listMigrationRuns, listMissingRuns } from '../../../volumes/index.ts'
 import { listStackVolumes, mayWriteTo, type MigrationRun } from '../../../volumes/index.ts'
+import { findMigratingCommand } from './commands.ts'
 import { imageOf } from './databases.ts'
-import { contentOf, isChange, isSameVersion, isWrite, listReleases, releaseId, specLeftBy } from './records.ts'
+import {
+  contentOf,
+  isChange,
+  isSameVersion,
+  isVerified,
+  isWrite,
+  listReleases,
+  releaseId,
+  specLeftBy,
+} from './records.ts'
 import { runsOnce } from './specs.ts'
 
 /** Returns true once a rollback has put the older data in place. */
@@ -71,10 +81,12 @@ export function findCodeAfter(view: ReadView, release: Release): Release | undef
     const specs = listLeftSpecs(view, earlier)
     return specs.length === left.length && specs.every((spec) => left.some((each) => isSameVersion(spec, each)))
   }
-  if (release.state === ReleaseState.COMPLETE) return release
-  return listReleases(view, release.stack)
-    .filter(({ number, state }) => number < release.number && state === ReleaseState.COMPLETE)
-    .find(hasSameCode)
+  if (isVerified(release)) return release
+  const earlier = listReleases(view, release.stack).filter((each) => each.number < release.number && isVerified(each))
+  // A command's release may have started other versions of its dependencies. Before the first deployment, these are
+  // no application to return to.
+  const hasStartedOthers = release.state === ReleaseState.COMPLETE && earlier.length > 0
+  return earlier.find(hasSameCode) ?? (hasStartedOthers ? release : undefined)
 }
 
 function listLeftSpecs(view: ReadView, release: Release): readonly ServiceSpec[] {
@@ -86,8 +98,12 @@ function listLeftSpecs(view: ReadView, release: Release): readonly ServiceSpec[]
  * Returns the `rollback --data` target that undoes this release and no earlier release. The target may be a failed
  * release: the stack may have run for weeks after that release's migration, and those writes must be kept. It is
  * never the record of a `stack rm`, which has no code and has changed no data.
+ *
+ * A command that has run the release's new code before it counts as a part of the release.
  */
-export function findStateBefore(view: ReadView, { stack, number }: Release): Release | undefined {
+export function findStateBefore(view: ReadView, undone: Release): Release | undefined {
+  const migration = undone.origin === ReleaseOrigin.ROLLBACK ? undefined : findMigratingCommand(view, undone)
+  const { stack, number } = migration ?? undone
   return listReleases(view, stack)
     .filter((release) => release.number < number)
     .filter((release) => release.state === ReleaseState.COMPLETE || hasChangedData(view, release))

@@ -30,9 +30,13 @@ export const isInProgress = ({ state }: Release): boolean =>
 export const isDrivenByLeader = (release: Release): boolean =>
   isInProgress(release) && release.origin !== ReleaseOrigin.SERVICES
 
-/** Returns true for a complete release, unless it has only built images and so says nothing about the services. */
-export const isVerified = ({ state, origin }: Release): boolean =>
-  state === ReleaseState.COMPLETE && origin !== ReleaseOrigin.BUILD
+/** Returns true for a release that only builds images or prepares a command. It is no version of the application. */
+export const isPreparatory = ({ origin }: Release): boolean =>
+  origin === ReleaseOrigin.BUILD || origin === ReleaseOrigin.RUN
+
+/** Returns true for a complete release, unless it is preparatory and so says nothing about the services. */
+export const isVerified = (release: Release): boolean =>
+  release.state === ReleaseState.COMPLETE && !isPreparatory(release)
 
 export const hasEnded = ({ state }: ReleaseStep): boolean => state !== StepState.PENDING && state !== StepState.RUNNING
 

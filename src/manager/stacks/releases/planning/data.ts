@@ -52,7 +52,7 @@ export function planData(
     const { name, spec, before } = entry
     const current = facts.existing.find((service) => nameOf(service) === name)
     const isUnchanged = current !== undefined && before === undefined
-    if (spec === undefined || isUnchanged) return entry
+    if (spec === undefined || isUnchanged || entry.isCommand === true) return entry
     const upgradedVolumeId = wantsUpgrade && current ? planUpgrade(draft, current, spec) : undefined
     const change = { name, spec, isUpgrade: upgradedVolumeId !== undefined }
     if (!draft.isRollback) askAboutImage(draft, services, change)

@@ -60,16 +60,16 @@ export function planHostDirectories(draft: Draft, { services }: DesiredStack, pa
 /** Returns undefined if there is nothing to choose for the service. */
 function toSubject(
   view: ReadView,
-  { name, spec, preStartOf }: ReleaseService,
+  { name, spec, preStartOf, isCommand }: ReleaseService,
   paths: readonly HostPath[],
 ): Subject | undefined {
-  if (spec === undefined || preStartOf !== '') return undefined
+  if (spec === undefined || (preStartOf !== '' && isCommand !== true)) return undefined
   const directories = listBinds(spec).flatMap(({ source, readOnly, bind }) => {
     const found = paths.find(({ path }) => path === cleanSource(source))
     return found ? { ...found, isWritable: !readOnly, createsItself: bind?.createMountpoint === true } : []
   })
   const nodes = [...view.list('node')].filter((node) => belongsOn(spec.task, node))
-  return directories.length > 0 && nodes.length > 0 ? { name, spec, directories, nodes } : undefined
+  return directories.length > 0 && nodes.length > 0 ? { name: preStartOf || name, spec, directories, nodes } : undefined
 }
 
 /** Adds a constraint to each service that does not name its node yet. */

@@ -39,7 +39,7 @@ export function planScope(draft: Draft, desired: DesiredStack): DesiredStack {
   return { ...desired, inputsJson: JSON.stringify({ ...Object.fromEntries(kept), ...parseInputs(desired.inputsJson) }) }
 }
 
-const parseInputs = (json: string) => JSON.parse(json || '{}') as ReleaseInputs
+export const parseInputs = (json: string) => JSON.parse(json || '{}') as ReleaseInputs
 
 /** Returns the entry of an omitted service: its current spec, and what its last release knew about it. */
 export function toOmittedEntry({ writer }: Draft, service: Service): ReleaseService {

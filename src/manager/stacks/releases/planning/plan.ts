@@ -18,6 +18,7 @@ import { describeStranding } from '../../../volumes/index.ts'
 import { restoresData } from '../../../../shared/api-types/release-texts.ts'
 import { assessEffects, toApiQuestion, type RiskQuestion } from '../../../../shared/risks/index.ts'
 import { listServices } from '../../../stack-index.ts'
+import { keepRunningProject, planCommand, repeatsSettings } from './commands.ts'
 import { planConsent } from './consent.ts'
 import { planCopyStep } from './copies.ts'
 import { Draft, type Preparation } from './draft.ts'
@@ -61,6 +62,8 @@ export interface PlannedRelease extends Pick<
   readonly number: number
   readonly rollbackTo: number
   readonly commit: string
+  /** False if the release would change nothing. */
+  readonly hasWork: boolean
   /** The plan as the user sees it. */
   readonly shown: ReleasePlan
   readonly preparations: readonly Preparation[]
@@ -96,7 +99,8 @@ export function planRelease(context: PlanContext, request: ReleaseRequest): Plan
   const goal = findGoal(draft, target, request)
   validateStack(writer, goal.desired, { isFromClient: draft.kind === 'desired' })
   const changes = goal.desired.onlyBuilds ? planImages(draft, goal.desired) : planChanges(draft, request, goal.desired)
-  return finishPlan(draft, request, goal, changes)
+  const recorded = goal.desired.run === undefined ? goal.desired : keepRunningProject(draft, goal.desired, changes)
+  return finishPlan(draft, request, { ...goal, desired: recorded }, changes)
 }
 
 /** The state that a release must reach. */
@@ -116,7 +120,8 @@ function findGoal(
     case 'desired': {
       containIfNew(draft.writer.view, draft.writer.stack)
       if (target.value.onlyBuilds) return { desired: toBuildGoal(draft, target.value), rollbackTo: 0 }
-      const sent = planScope(draft, keepRunningSeeds(draft, target.value, seedChanges))
+      const requested = planCommand(draft, target.value)
+      const sent = planScope(draft, keepRunningSeeds(draft, requested, seedChanges))
       draft.dataFrom = sent.dataFrom
       planVariables(draft, sent)
       keepOmittedVariables(draft, sent)
@@ -211,7 +216,9 @@ function finishPlan(
   // This may report one more effect, so it comes before the assessment.
   const content = toContent(draft, desired, plan.services)
   const assessment = assessEffects(draft.effects)
-  const questions = [...listClientQuestions(desired), ...assessment.questions]
+  const hasWork = changesAnything(draft, plan)
+  const isHarmless = !hasWork && repeatsSettings(draft, content)
+  const questions = isHarmless ? [] : [...listClientQuestions(desired), ...assessment.questions]
   const consent = planConsent(view, request, questions)
   const reviewed = [rollbackTo, draft.changes, questions.map(({ ID, Text, facts }) => ({ ID, Text, facts }))]
   return {
@@ -220,12 +227,14 @@ function finishPlan(
     commit: desired.commit,
     commitSubject: desired.commitSubject,
     commitAuthor: desired.commitAuthor,
+    hasWork,
     shown: {
       Digest: hash('sha256', JSON.stringify(reviewed)),
       Changes: draft.changes,
       Warnings: assessment.warnings,
       Questions: questions.map(toApiQuestion),
       Token: consent.missingToken,
+      ...(desired.run !== undefined && { NeedsRelease: hasWork }),
       ...(draft.hostDirectories.length > 0 && { NewHostDirectories: draft.hostDirectories }),
     },
     acceptedRisks: consent.acceptedRisks,
@@ -238,6 +247,11 @@ function finishPlan(
     restored: draft.restored,
     notes: assessment.notes,
   }
+}
+
+function changesAnything({ changes, preparations, hostDirectories }: Draft, { steps }: StackPlan): boolean {
+  const hasSteps = steps.some(({ kind }) => kind !== StepKind.DISTRIBUTE)
+  return hasSteps || [changes, preparations, hostDirectories].some(({ length }) => length > 0)
 }
 
 function listSelected({ onlyBuilds, builds, services }: DesiredStack): readonly string[] {

@@ -76,7 +76,7 @@ function listReplacements(draft: Draft, desired: DesiredStack, planned: PlannedS
   const history = listReleases(view, stack).map((release) => contentOf(view, release).inputsJson)
   const recorded = new Map(history.toReversed().flatMap((json) => [...parseListings(stack, json)]))
   const withSent = new Map([...recorded, ...parseListings(stack, desired.inputsJson)])
-  const released = services.filter(({ isLeftover }) => !isLeftover)
+  const released = services.filter(({ isLeftover, isCommand }) => !isLeftover && !isCommand)
   const allRunning = existing.flatMap(({ spec }) => listMounted(spec, recorded)).filter(({ mount }) => isShipped(mount))
   const limit = (files: MountedFiles) => withFewerFiles(files, Math.ceil(MAX_COMPARED_FILES / allRunning.length))
   const running = allRunning.filter(({ service }) => !draft.omitted.has(service)).map(limit)

@@ -25,7 +25,7 @@ import { findDataTarget, getsItsFiles, planDataRollback } from './data-rollback.
 import { baseNameOf, findCurrentVersion, referencesOf } from './files.ts'
 import { withCurrentSlotVolumes } from './slot-volumes.ts'
 import { contentOf, findService, isInProgress, isSameVersion, listReleases } from '../model/records.ts'
-import { isVerified, specLeftBy, stackOfSpec } from '../model/records.ts'
+import { isPreparatory, isVerified, specLeftBy, stackOfSpec } from '../model/records.ts'
 import { isSetupAfter } from '../model/setup-steps.ts'
 import { replicasOf, runsOnce, sharesData, withContainer, withManualScaling } from '../model/specs.ts'
 import { planRollbackValues } from './variables/keep.ts'
@@ -148,7 +148,7 @@ function askAboutIncomplete(draft: Draft, { number, state }: Release): void {
  */
 function askAboutSecondStep(draft: Draft, target: Release): void {
   const { view, stack } = draft.writer
-  const [newest, ...earlier] = listReleases(view, stack).filter(({ origin }) => origin !== ReleaseOrigin.BUILD)
+  const [newest, ...earlier] = listReleases(view, stack).filter((release) => !isPreparatory(release))
   const running = earlier.find(({ state }) => state === ReleaseState.COMPLETE)
   const hasRolledBack = newest?.state === ReleaseState.FAILED || newest?.state === ReleaseState.CANCELLED
   const hasOnlyNewValues = newest?.origin === ReleaseOrigin.VARIABLES

@@ -18,6 +18,7 @@ import type { ReadView } from '../../../store/index.ts'
 import { formatRun, isAwaited, listMissingRuns, listStackVolumes, runsDatabase } from '../../../volumes/index.ts'
 import { askAboutStopped, planStart } from './stops.ts'
 import { listServices } from '../../../stack-index.ts'
+import { bringsNewCode } from '../model/commands.ts'
 import { isDeployment } from '../model/data-history.ts'
 import type { Draft } from './draft.ts'
 import { observe } from '../model/observe.ts'
@@ -85,6 +86,9 @@ export function planServices(draft: Draft, desired: DesiredStack, files: ChosenF
     else if (!order.predecessors.includes(service)) remove(draft, service)
   }
 
+  const { commands = [], others = [] } = Object.groupBy(written, ({ entry }) =>
+    entry.isCommand ? 'commands' : 'others',
+  )
   const hadRoutes = existing.some((service) => hasRoutes(service, view))
   return {
     builds,
@@ -95,8 +99,10 @@ export function planServices(draft: Draft, desired: DesiredStack, files: ChosenF
     ],
     steps: [
       ...toImageSteps(desired, written),
-      ...toServiceSteps(outcomes, written, order),
-      ...toFinalSteps(written, order, hadRoutes),
+      ...toServiceSteps(outcomes, others, order),
+      ...toFinalSteps(others, order, hadRoutes),
+      // A command comes last, so that its restore points are as recent as they can be.
+      ...commands.map(({ entry }) => newStep(StepKind.JOB, entry.name)),
     ],
   }
 }
@@ -303,6 +309,7 @@ function chooseWritten(draft: Draft, { dataFrom }: DesiredStack, outcomes: reado
   const missing = listStackVolumes(view, stack).flatMap((volume) => listMissingRuns(view, volume, deployed?.number))
   const mustRun = ({ entry, current, change }: Outcome): boolean => {
     if (draft.isRollback || draft.untouched.has(entry.name)) return false
+    if (entry.isCommand === true) return bringsNewCode(view, stack, entry)
     // The other stack's data may have an older schema.
     if (dataFrom !== '') return true
     const undone = missing.find(({ name }) => name === entry.name)
@@ -336,7 +343,8 @@ function toWrite({ entry, current, startsTasks, replacesTasks }: Outcome) {
 }
 
 function toEntry({ entry, current }: Outcome, isWritten: boolean): readonly ReleaseService[] {
-  if (isWritten) return [{ ...entry, before: entry.preStartOf === '' ? current?.spec : undefined }]
+  if (isWritten || entry.isCommand === true)
+    return [{ ...entry, before: entry.preStartOf === '' ? current?.spec : undefined }]
   // A skipped `pre_start` job still exists only if its node was lost in an earlier release. Giving it an entry makes
   // this release remove it.
   return current ? [{ ...entry, spec: current.spec, before: undefined }] : []

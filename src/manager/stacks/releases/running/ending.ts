@@ -21,7 +21,16 @@ import { CRASHES_AT_FIRST_START, failureActionOf } from '../verifying/verify.ts'
 import { findFailure, findLiveTask, formatLostNode, isSettled, observe } from '../model/observe.ts'
 import { FILE_KINDS, isFileNeeded } from '../planning/files.ts'
 import { isHeldByPoint } from './point-steps.ts'
-import { hasEnded, isChange, isSameVersion, newStep, contentOf, listReleases, removeRelease } from '../model/records.ts'
+import {
+  hasEnded,
+  isChange,
+  isPreparatory,
+  isSameVersion,
+  newStep,
+  contentOf,
+  listReleases,
+  removeRelease,
+} from '../model/records.ts'
 import { awaitsRecovery, noteDataRollback } from '../verifying/recovery.ts'
 import type { Run } from '../run.ts'
 import { runsOnce, sharesData, withManualScaling } from '../model/specs.ts'
@@ -382,11 +391,11 @@ export function removeUnused(view: WriteView, stack: string, candidates: Run['co
   }
 }
 
-/** Removes the releases of a stack without services, and the objects that its failed releases left behind. */
+/** Removes the releases of a stack without services, and the objects that its failed releases and commands left. */
 export function forgetStack(view: WriteView, stack: string): void {
   const releases = listReleases(view, stack)
-  const failed = releases.filter(({ state }) => state === ReleaseState.FAILED)
-  const left = failed.flatMap((release) => contentOf(view, release).created)
+  const undeployed = releases.filter((release) => release.state === ReleaseState.FAILED || isPreparatory(release))
+  const left = undeployed.flatMap((release) => contentOf(view, release).created)
   for (const release of releases) removeRelease(view, release)
   removeUnused(view, stack, left)
 }

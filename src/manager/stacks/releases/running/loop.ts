@@ -12,6 +12,7 @@ import { shorten } from '../../../history/changes.ts'
 import type { PageQueries } from '../../../page-queries.ts'
 import { RoundLoop, type Cleanup } from '../../../round-loop.ts'
 import type { MessageSink } from '../../../rpc/contract.ts'
+import { listOneOffTasks } from '../../../service-state.ts'
 import type { Change, ReadView, Store, WriteView } from '../../../store/index.ts'
 import type { ClusterUsage } from '../../../usage.ts'
 import { advance } from './advance.ts'
@@ -224,8 +225,8 @@ export class ReleaseLoop extends RoundLoop {
       stack,
       services.filter(({ spec }) => stackOfSpec(spec) === stack),
     )
-    if (services.length === 0 && newest && this.#forgetInMs(listReleases(view, stack)[0] ?? newest) <= 0)
-      forgetStack(view, stack)
+    const isUnused = services.length === 0 && listOneOffTasks(view, stack).length === 0
+    if (isUnused && newest && this.#forgetInMs(listReleases(view, stack)[0] ?? newest) <= 0) forgetStack(view, stack)
   }
 
   /** Returns the time until a removed stack is forgotten, or until that is checked again. */
@@ -257,7 +258,7 @@ export class ReleaseLoop extends RoundLoop {
     if (isDrivenByLeader(newest)) this.#active.add(stack)
     const nowMs = this.#components.store.clock.wallMs()
     if (isInProgress(newest)) this.#nextMs.set(stack, nowMs + PERIOD_MS)
-    else if (!this.#services.has(stack)) this.#nextMs.set(stack, nowMs + this.#forgetInMs(newest))
+    else if (!this.#services.has(stack)) this.#nextMs.set(stack, nowMs + Math.max(PERIOD_MS, this.#forgetInMs(newest)))
     if (newest.failedTaskId === '' || newest.lastLines !== undefined || this.#reading.has(newest.id)) return
     this.#reading.add(newest.id)
     // A failure means that this manager has lost the leadership. The next leader then reads the log.

@@ -140,6 +140,12 @@ function write(run: Run, step: ReleaseStep): StepResult {
   if (earlier !== undefined) return endRestarts(run, earlier)
   const waiting = awaitPoints(run, step)
   if (waiting !== undefined) return waiting
+  // The client starts a command, so its step only records the moment from which the data may have changed.
+  if (entry.isCommand === true) {
+    run.start(step)
+    run.end(step)
+    return CONTINUE
+  }
   const upgrading = awaitUpgrade(run, step)
   if (upgrading !== undefined) return upgrading
 

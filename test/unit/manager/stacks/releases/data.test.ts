@@ -16,12 +16,13 @@ import {
   type Volume,
 } from '../../../../../proto/gen/objects.ts'
 import { ReleaseRequest } from '../../../../../proto/gen/releases.ts'
+import { CreateRunRequest } from '../../../../../proto/gen/runs.ts'
 import { writePointResult } from '../../../../../src/manager/volumes/points.ts'
 import { SLOT_VOLUMES_LEVEL } from '../../../../../src/shared/base/feature-level.ts'
 import { STACK_LABEL } from '../../../../../src/shared/base/stack-labels.ts'
 import { ReleaseScene, toRollback, type ServiceSketch, type StackSketch } from '../../../../sim/release-scene.ts'
 import { volumeWorkers } from '../../../../sim/volume-worker.ts'
-import { shop, startsOf } from './shop.ts'
+import { shop, startsOf, toRunRequest } from './shop.ts'
 
 type Changes = Readonly<Record<string, ServiceSketch>>
 type Refusal = () => PointResult | undefined
@@ -433,4 +434,31 @@ test('a plan names the hostname under which a renamed or copied RabbitMQ would f
   }
   const copy = { name: 'staging', dataFrom: 'shop', services: { mq: { ...mq, volume: 'staging_mq' } } }
   assert.match((await scene.plan(copy)).Warnings.join(), advice)
+})
+
+test('a rollback with data undoes the commands that ran the new code early, and only names other commands', async () => {
+  const scene = await startShop()
+  const tool = toRunRequest(version(1, { tool: { image: 'tool:1' } }), 'tool', 'db')
+  const migration = toRunRequest(version(2), 'web', 'db')
+  await scene.deploy(tool)
+  const prepared = await scene.deploy(migration)
+  assert.equal(scene.imageOf('shop_web'), 'app:1')
+  assert.equal((await scene.plan(migration)).NeedsRelease, false)
+  await scene.deploy(version(2))
+  assert.equal((await scene.plan(tool)).NeedsRelease, false)
+
+  assert.match((await scene.plan(WITH_DATA)).Warnings.join(), /shop_tool-run of release 2/)
+  const rollback = await scene.deploy(WITH_DATA)
+  const { restored } = scene.view.get('release', `shop/${rollback.Number}`)!
+  assert.deepEqual(new Set(restored.map(({ beforeRelease }) => beforeRelease)), new Set([prepared.Number]))
+  assert.equal(scene.imageOf('shop_web'), 'app:1')
+  assert.equal((await scene.plan(migration)).NeedsRelease, true)
+})
+
+test('a command with new code does not start without its restore point', async () => {
+  const scene = await startShop({}, () => NO_SPACE)
+  const failed = await scene.deploy(toRunRequest(version(2), 'web'))
+  assert.match(failed.Error ?? '', /its disk is full/)
+  const request = CreateRunRequest.create({ stack: 'shop', service: 'web', release: failed.Number })
+  await assert.rejects(scene.ask(ControlService.createRun, request), { code: 'cannot-run' })
 })

@@ -5,8 +5,10 @@ import { ControlService } from '../../../../../proto/gen/control.ts'
 import { ApiSettings, StoredUser, Volume } from '../../../../../proto/gen/objects.ts'
 import { CreateRunRequest, RunStatus } from '../../../../../proto/gen/runs.ts'
 import { STACK_LABEL } from '../../../../../src/shared/base/stack-labels.ts'
-import { ReleaseScene, type StackSketch } from '../../../../sim/release-scene.ts'
+import { ReleaseScene, toRollback, type StackSketch } from '../../../../sim/release-scene.ts'
+import { volumeWorkers } from '../../../../sim/volume-worker.ts'
 import { grant } from '../../../shared/access/team.ts'
+import { toRunRequest } from './shop.ts'
 
 const REFUSED = { code: 'not-granted' }
 
@@ -128,4 +130,69 @@ test('a deployer enters the previews of its stack, unless they have data that it
   await scene.write((view) => view.create('volume', Volume.fromPartial(copy)))
   await assert.rejects(enter(scene, 'shop-fix_web'), /has the data of bank/)
   await assert.rejects(run(scene, 'web', 'shop-fix'), /has the data of bank/)
+})
+
+async function create(scene: ReleaseScene, fields: Partial<CreateRunRequest>): Promise<string> {
+  const request = { ...CreateRunRequest.create({ stack: 'shop', service: 'web' }), ...fields }
+  const { taskId } = await scene.ask<RunStatus>(ControlService.createRun, request)
+  await scene.run(2_000)
+  return taskId
+}
+
+test('a command before the first deployment starts its dependencies, and leaves its volume to the service', async () => {
+  const scene = await ReleaseScene.start(1, volumeWorkers())
+  const web = { port: 80, uploads: ['shop_files'], needs: { db: 'HEALTHY' }, preStart: [{}] } as const
+  const stack = { services: { web, db: { image: 'postgres:16' }, worker: {} } }
+  const { Number: release } = await scene.deploy(toRunRequest(stack, 'web', 'db'))
+  assert.deepEqual(
+    scene.starts.map(({ service }) => service),
+    ['shop_db'],
+  )
+  const first = scene.view.get('task', await create(scene, { release }))!
+  const withoutFile = scene.view.get('task', await create(scene, { noDeps: true }))!
+  await scene.deploy(stack)
+  assert.deepEqual([withoutFile.volumeIds, scene.tasks('shop_web')[0]?.volumeIds], [first.volumeIds, first.volumeIds])
+  await assert.rejects(scene.plan(toRollback(0)), { code: 'no-rollback' })
+})
+
+test('a command needs a release only for new code, and never restarts a dependency', async () => {
+  const scene = await startShop({ web: {}, cache: {} })
+  const toProject = (image: string) =>
+    toRunRequest({ services: { web: { image, args: ['new'] }, cache: { image: 'app:2' } } }, 'web', 'cache')
+  const id = await create(scene, { project: toProject('app:1') })
+  assert.match(JSON.stringify(scene.view.get('task', id)?.spec), /"args":\["new"\]/)
+  assert.equal((await scene.history()).length, 1)
+
+  await assert.rejects(create(scene, { project: toProject('app:2') }), { code: 'needs-release' })
+  assert.match((await scene.plan(toProject('app:2'))).Warnings.join(), /shop_cache keeps running/)
+  assert.equal((await scene.deploy(toProject('app:2'))).State, 'complete')
+  await create(scene, { project: toProject('app:2') })
+  assert.deepEqual(scene.listRunning(), ['shop_cache app:1', 'shop_web app:1'])
+})
+
+test('a command with its own settings gets the questions and the refusals of a release', async () => {
+  const scene = await ReleaseScene.start()
+  await scene.deploy({ services: { web: {} } })
+  const project = toRunRequest({ services: { web: { directory: '/run' } } }, 'web')
+  await assert.rejects(create(scene, { project }), { code: 'not-confirmed' })
+  await create(scene, { project: await scene.accept(project, 'socket:shop_web-run') })
+
+  const delegated = await startShop()
+  delegated.caller = { kind: 'user', userId: 'ana', images: ['app:1'] }
+  await assert.rejects(create(delegated, { project }), /mount the host directory/)
+  await assert.rejects(create(delegated, { project, stack: 'bank' }), REFUSED)
+})
+
+test('a detached run outlives its client once it has started', async () => {
+  const scene = await startShop({ web: {}, import: { replicas: 0, exits: 0, runsMs: 80_000 } })
+  const request = { service: 'import', detachment: { autoRemove: true } }
+  const unstarted = await create(scene, request)
+  const started = await create(scene, request)
+  await scene.ask(ControlService.startRun, { reference: started })
+  for (const reference of [unstarted, started]) await scene.ask(ControlService.removeRun, { reference })
+  await scene.run(70_000)
+  assert.equal(scene.view.get('task', unstarted), undefined)
+  assert.equal(scene.running('shop_import').length, 1)
+  await scene.run(20_000)
+  assert.equal(scene.view.get('task', started), undefined)
 })

@@ -1,7 +1,8 @@
 /** The stack that most tests of releases deploy: web, worker, migration and database. */
 import assert from 'node:assert/strict'
+import type { ReleaseRequest } from '../../../../../proto/gen/releases.ts'
 import type { Release } from '../../../../../src/shared/api-types/releases.ts'
-import { ReleaseScene, type ServiceSketch, type StackSketch } from '../../../../sim/release-scene.ts'
+import { ReleaseScene, toRequest, type ServiceSketch, type StackSketch } from '../../../../sim/release-scene.ts'
 
 export function shop(image: string, changes: Readonly<Record<string, ServiceSketch>> = {}): StackSketch {
   const services: Record<string, ServiceSketch> = {
@@ -24,3 +25,19 @@ export const OLD = ['shop_db postgres:16', 'shop_web app:1', 'shop_web app:1', '
 export const stepsOf = ({ Steps }: Release): readonly string[] =>
   Steps.map(({ Kind, DataAction, Name, State }) => `${DataAction ?? Kind} ${Name} ${State}`)
 export const startsOf = (scene: ReleaseScene, image: string) => scene.starts.filter((start) => start.image === image)
+
+/** Returns the request of `compose run` for a service and these dependencies. */
+export function toRunRequest(stack: StackSketch, service: string, ...dependencies: readonly string[]): ReleaseRequest {
+  const request = toRequest(stack)
+  assert.ok(request.target?.$case === 'desired')
+  const whole = request.target.value
+  const selected = [service, ...dependencies].map((name) => `shop_${name}`)
+  const value = {
+    ...whole,
+    run: `shop_${service}`,
+    isPartial: true,
+    services: whole.services.filter(({ name, preStartOf }) => selected.includes(preStartOf || name)),
+    omittedServices: whole.services.map(({ name }) => name).filter((name) => !selected.includes(name)),
+  }
+  return { ...request, target: { $case: 'desired', value } }
+}
