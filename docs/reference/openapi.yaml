@@ -3687,6 +3687,11 @@ components:
           type: array
           items:
             $ref: "#/components/schemas/StoppedService"
+        NewerImages:
+          description: Available updates. They are no problems, and cause no alerts.
+          type: array
+          items:
+            $ref: "#/components/schemas/NewerImages"
       required:
         - Problems
         - HasMajority
@@ -4702,6 +4707,29 @@ components:
         - Node
         - Reason
       description: A node whose lines are missing or incomplete.
+    NewerImages:
+      type: object
+      properties:
+        Stack:
+          type: string
+        Images:
+          type: array
+          items:
+            type: string
+        BaseImages:
+          type: array
+          items:
+            type: string
+          description: Those from which its running images were built.
+        FollowsGit:
+          type: boolean
+          description: The stack is deployed from a repository.
+      required:
+        - Stack
+        - Images
+        - BaseImages
+        - FollowsGit
+      description: The tags of one stack that pointed to another version at the last daily check.
     NewestRelease:
       type: object
       properties:

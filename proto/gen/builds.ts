@@ -69,6 +69,10 @@ export interface BuildStep {
   /** Those of all nodes, if their ports are closed to the build. `ADD` does not pass the rules for containers. */
   readonly nodeAddresses: readonly string[];
   readonly isPreview: boolean;
+  /** `ImageBuild.bases` from an earlier attempt of this build, which its node may still be running. */
+  readonly chosenBases: { [key: string]: string };
+  /** A service that gets the image runs a known database. */
+  readonly isDatabase: boolean;
 }
 
 export interface BuildStep_KnownBasesEntry {
@@ -77,6 +81,11 @@ export interface BuildStep_KnownBasesEntry {
 }
 
 export interface BuildStep_ParentsEntry {
+  readonly key: string;
+  readonly value: string;
+}
+
+export interface BuildStep_ChosenBasesEntry {
   readonly key: string;
   readonly value: string;
 }
@@ -125,6 +134,8 @@ export interface ImageResult {
     | undefined;
   /** Only with `delivered`. */
   readonly hiddenFiles: readonly HiddenFiles[];
+  /** Only with `built`: a sentence for the notes of the release. */
+  readonly warning?: string | undefined;
 }
 
 export interface KeptImages {
@@ -421,6 +432,8 @@ function createBaseBuildStep(): BuildStep {
     containment: undefined,
     nodeAddresses: [],
     isPreview: false,
+    chosenBases: {},
+    isDatabase: false,
   };
 }
 
@@ -470,6 +483,12 @@ export const BuildStep = {
     }
     if (message.isPreview !== false) {
       writer.uint32(1240).bool(message.isPreview);
+    }
+    Object.entries(message.chosenBases).forEach(([key, value]) => {
+      BuildStep_ChosenBasesEntry.encode({ key: key as any, value }, writer.uint32(3602).fork()).ldelim();
+    });
+    if (message.isDatabase !== false) {
+      writer.uint32(3608).bool(message.isDatabase);
     }
     return writer;
   },
@@ -592,6 +611,23 @@ export const BuildStep = {
 
           message.isPreview = reader.bool();
           continue;
+        case 450:
+          if (tag !== 3602) {
+            break;
+          }
+
+          const entry450 = BuildStep_ChosenBasesEntry.decode(reader, reader.uint32());
+          if (entry450.value !== undefined) {
+            message.chosenBases[entry450.key] = entry450.value;
+          }
+          continue;
+        case 451:
+          if (tag !== 3608) {
+            break;
+          }
+
+          message.isDatabase = reader.bool();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -638,6 +674,16 @@ export const BuildStep = {
       : undefined;
     message.nodeAddresses = object.nodeAddresses?.map((e) => e) || [];
     message.isPreview = object.isPreview ?? false;
+    message.chosenBases = Object.entries(object.chosenBases ?? {}).reduce<{ [key: string]: string }>(
+      (acc, [key, value]) => {
+        if (value !== undefined) {
+          acc[key] = globalThis.String(value);
+        }
+        return acc;
+      },
+      {},
+    );
+    message.isDatabase = object.isDatabase ?? false;
     return message;
   },
 };
@@ -748,6 +794,62 @@ export const BuildStep_ParentsEntry = {
   },
   fromPartial(object: DeepPartial<BuildStep_ParentsEntry>): BuildStep_ParentsEntry {
     const message = createBaseBuildStep_ParentsEntry() as any;
+    message.key = object.key ?? "";
+    message.value = object.value ?? "";
+    return message;
+  },
+};
+
+function createBaseBuildStep_ChosenBasesEntry(): BuildStep_ChosenBasesEntry {
+  return { key: "", value: "" };
+}
+
+export const BuildStep_ChosenBasesEntry = {
+  encode(message: BuildStep_ChosenBasesEntry, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.key !== "") {
+      writer.uint32(10).string(message.key);
+    }
+    if (message.value !== "") {
+      writer.uint32(18).string(message.value);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): BuildStep_ChosenBasesEntry {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseBuildStep_ChosenBasesEntry() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.key = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.value = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<BuildStep_ChosenBasesEntry>): BuildStep_ChosenBasesEntry {
+    return BuildStep_ChosenBasesEntry.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<BuildStep_ChosenBasesEntry>): BuildStep_ChosenBasesEntry {
+    const message = createBaseBuildStep_ChosenBasesEntry() as any;
     message.key = object.key ?? "";
     message.value = object.value ?? "";
     return message;
@@ -1045,7 +1147,7 @@ export const HiddenFiles = {
 };
 
 function createBaseImageResult(): ImageResult {
-  return { releaseId: "", key: "", result: undefined, hiddenFiles: [] };
+  return { releaseId: "", key: "", result: undefined, hiddenFiles: [], warning: undefined };
 }
 
 export const ImageResult = {
@@ -1072,6 +1174,9 @@ export const ImageResult = {
     }
     for (const v of message.hiddenFiles) {
       HiddenFiles.encode(v!, writer.uint32(2562).fork()).ldelim();
+    }
+    if (message.warning !== undefined) {
+      writer.uint32(3602).string(message.warning);
     }
     return writer;
   },
@@ -1132,6 +1237,13 @@ export const ImageResult = {
 
           message.hiddenFiles.push(HiddenFiles.decode(reader, reader.uint32()));
           continue;
+        case 450:
+          if (tag !== 3602) {
+            break;
+          }
+
+          message.warning = reader.string();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -1161,6 +1273,7 @@ export const ImageResult = {
       message.result = { $case: "noSpace", value: object.result.value };
     }
     message.hiddenFiles = object.hiddenFiles?.map((e) => HiddenFiles.fromPartial(e)) || [];
+    message.warning = object.warning ?? undefined;
     return message;
   },
 };

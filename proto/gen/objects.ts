@@ -1243,6 +1243,8 @@ export interface ReleasePoint {
 export interface ReleasePoint_BestEffort {
   /** When the release began to wait for it, by the store's clock; 0 before that. */
   readonly dueAtMs: number;
+  /** The release was an upgrade, and even its longer wait was not enough. */
+  readonly wasTooSlow?: boolean | undefined;
 }
 
 export interface ReleaseStep {
@@ -2894,7 +2896,11 @@ export interface ClusterSpec {
     | PackageRepository
     | undefined;
   /** Tasks are neither moved nor killed when a node is short of memory. */
-  readonly noPressureRelief?: boolean | undefined;
+  readonly noPressureRelief?:
+    | boolean
+    | undefined;
+  /** The leader does not ask registries daily whether the tags of stacks have moved. */
+  readonly noImageCheck?: boolean | undefined;
 }
 
 export interface ClusterSpec_RaftConfig {
@@ -10035,13 +10041,16 @@ export const ReleasePoint = {
 };
 
 function createBaseReleasePoint_BestEffort(): ReleasePoint_BestEffort {
-  return { dueAtMs: 0 };
+  return { dueAtMs: 0, wasTooSlow: undefined };
 }
 
 export const ReleasePoint_BestEffort = {
   encode(message: ReleasePoint_BestEffort, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
     if (message.dueAtMs !== 0) {
       writer.uint32(8).int64(message.dueAtMs);
+    }
+    if (message.wasTooSlow !== undefined) {
+      writer.uint32(3600).bool(message.wasTooSlow);
     }
     return writer;
   },
@@ -10060,6 +10069,13 @@ export const ReleasePoint_BestEffort = {
 
           message.dueAtMs = safeInteger(reader.int64() as unknown as number);
           continue;
+        case 450:
+          if (tag !== 3600) {
+            break;
+          }
+
+          message.wasTooSlow = reader.bool();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -10075,6 +10091,7 @@ export const ReleasePoint_BestEffort = {
   fromPartial(object: DeepPartial<ReleasePoint_BestEffort>): ReleasePoint_BestEffort {
     const message = createBaseReleasePoint_BestEffort() as any;
     message.dueAtMs = object.dueAtMs ?? 0;
+    message.wasTooSlow = object.wasTooSlow ?? undefined;
     return message;
   },
 };
@@ -21778,6 +21795,7 @@ function createBaseClusterSpec(): ClusterSpec {
     encryptOverlays: undefined,
     repository: undefined,
     noPressureRelief: undefined,
+    noImageCheck: undefined,
   };
 }
 
@@ -21830,6 +21848,9 @@ export const ClusterSpec = {
     }
     if (message.noPressureRelief !== undefined) {
       writer.uint32(720).bool(message.noPressureRelief);
+    }
+    if (message.noImageCheck !== undefined) {
+      writer.uint32(3600).bool(message.noImageCheck);
     }
     return writer;
   },
@@ -21953,6 +21974,13 @@ export const ClusterSpec = {
 
           message.noPressureRelief = reader.bool();
           continue;
+        case 450:
+          if (tag !== 3600) {
+            break;
+          }
+
+          message.noImageCheck = reader.bool();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -21991,6 +22019,7 @@ export const ClusterSpec = {
       ? PackageRepository.fromPartial(object.repository)
       : undefined;
     message.noPressureRelief = object.noPressureRelief ?? undefined;
+    message.noImageCheck = object.noImageCheck ?? undefined;
     return message;
   },
 };

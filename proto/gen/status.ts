@@ -147,6 +147,7 @@ export interface ProblemList {
     | undefined;
   /** Sentences about routine work that is due. */
   readonly reminder?: string | undefined;
+  readonly newerImages: readonly NewerImages[];
   readonly stopped: readonly ProblemList_StoppedService[];
 }
 
@@ -155,6 +156,14 @@ export interface ProblemList_StoppedService {
   readonly name: string;
   readonly stack: string;
   readonly replicas: readonly string[];
+}
+
+/** See `NewerImages` in src/shared/api-types/routes/status.ts. */
+export interface NewerImages {
+  readonly stack: string;
+  readonly images: readonly string[];
+  readonly baseImages: readonly string[];
+  readonly followsGit: boolean;
 }
 
 /** The lines of all secrets, variables of stacks and environment variables of services. */
@@ -1204,6 +1213,7 @@ function createBaseProblemList(): ProblemList {
     stacks: [],
     maintenance: undefined,
     reminder: undefined,
+    newerImages: [],
     stopped: [],
   };
 }
@@ -1227,6 +1237,9 @@ export const ProblemList = {
     }
     if (message.reminder !== undefined) {
       writer.uint32(1922).string(message.reminder);
+    }
+    for (const v of message.newerImages) {
+      NewerImages.encode(v!, writer.uint32(3602).fork()).ldelim();
     }
     for (const v of message.stopped) {
       ProblemList_StoppedService.encode(v!, writer.uint32(3042).fork()).ldelim();
@@ -1283,6 +1296,13 @@ export const ProblemList = {
 
           message.reminder = reader.string();
           continue;
+        case 450:
+          if (tag !== 3602) {
+            break;
+          }
+
+          message.newerImages.push(NewerImages.decode(reader, reader.uint32()));
+          continue;
         case 380:
           if (tag !== 3042) {
             break;
@@ -1310,6 +1330,7 @@ export const ProblemList = {
     message.stacks = object.stacks?.map((e) => e) || [];
     message.maintenance = object.maintenance ?? undefined;
     message.reminder = object.reminder ?? undefined;
+    message.newerImages = object.newerImages?.map((e) => NewerImages.fromPartial(e)) || [];
     message.stopped = object.stopped?.map((e) => ProblemList_StoppedService.fromPartial(e)) || [];
     return message;
   },
@@ -1378,6 +1399,84 @@ export const ProblemList_StoppedService = {
     message.name = object.name ?? "";
     message.stack = object.stack ?? "";
     message.replicas = object.replicas?.map((e) => e) || [];
+    return message;
+  },
+};
+
+function createBaseNewerImages(): NewerImages {
+  return { stack: "", images: [], baseImages: [], followsGit: false };
+}
+
+export const NewerImages = {
+  encode(message: NewerImages, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.stack !== "") {
+      writer.uint32(10).string(message.stack);
+    }
+    for (const v of message.images) {
+      writer.uint32(18).string(v!);
+    }
+    for (const v of message.baseImages) {
+      writer.uint32(26).string(v!);
+    }
+    if (message.followsGit !== false) {
+      writer.uint32(32).bool(message.followsGit);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): NewerImages {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseNewerImages() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.stack = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.images.push(reader.string());
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.baseImages.push(reader.string());
+          continue;
+        case 4:
+          if (tag !== 32) {
+            break;
+          }
+
+          message.followsGit = reader.bool();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<NewerImages>): NewerImages {
+    return NewerImages.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<NewerImages>): NewerImages {
+    const message = createBaseNewerImages() as any;
+    message.stack = object.stack ?? "";
+    message.images = object.images?.map((e) => e) || [];
+    message.baseImages = object.baseImages?.map((e) => e) || [];
+    message.followsGit = object.followsGit ?? false;
     return message;
   },
 };

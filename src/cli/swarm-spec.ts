@@ -128,6 +128,7 @@ export function specWithFlags(spec: SwarmSpecObject, options: OptionValues): Swa
       ...spec.Orchestration,
       ...(history !== undefined && { TaskHistoryRetentionLimit: history }),
       ...(options['pressureRelief'] !== undefined && { NoPressureRelief: options['pressureRelief'] === false }),
+      ...(options['imageCheck'] !== undefined && { NoImageCheck: options['imageCheck'] === false }),
     },
     Dispatcher: heartbeat === undefined ? spec.Dispatcher : { ...spec.Dispatcher, HeartbeatPeriod: heartbeat },
     Raft: {

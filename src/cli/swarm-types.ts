@@ -11,7 +11,11 @@ export interface TlsInfoObject {
 }
 
 export interface SwarmSpecObject {
-  readonly Orchestration: { readonly TaskHistoryRetentionLimit?: number; readonly NoPressureRelief?: boolean }
+  readonly Orchestration: {
+    readonly TaskHistoryRetentionLimit?: number
+    readonly NoPressureRelief?: boolean
+    readonly NoImageCheck?: boolean
+  }
   readonly Raft: Record<string, number>
   readonly Dispatcher: { readonly HeartbeatPeriod?: number }
   readonly CAConfig: Record<string, unknown>

@@ -67,7 +67,7 @@ import { createReportHandlers } from './volumes/reports.ts'
 import { runHandlers, RunLoop } from './stacks/runs/index.ts'
 import { stopHandlers, StopLoop } from './stacks/stops/index.ts'
 import { EstimateLoop } from './estimates/index.ts'
-import { tagHandlers } from './stacks/tags/index.ts'
+import { tagHandlers, TagLoop } from './stacks/tags/index.ts'
 
 export interface ManagerComponents {
   readonly clock: Clock
@@ -145,6 +145,7 @@ class ComposedManager implements Manager {
   readonly #replication: ReplicationLoop
   readonly #history: HistoryRecorder
   readonly #tagQueries: TagQueries
+  readonly #tagLoop: TagLoop
   readonly #pageQueries: PageQueries
   readonly #ipamQueries: IpamQueries
   /** Cleared after the first demotion. Managers that join the recovered cluster later must keep their role. */
@@ -197,6 +198,8 @@ class ComposedManager implements Manager {
       recoveredAtMs,
       issueTicket,
     })
+    this.#tagLoop = new TagLoop({ store, clock, logger, registry: this.#tagQueries })
+    const statusSources = { listGitFacts, listMissingBuilders, listNewerImages: this.#tagLoop.listNewerImages }
     this.#loops = new LeaderLoops({ clock, logger }, this.#leaderLoops())
     const control = withUsers(store, clock, (store) =>
       mount(ControlService, {
@@ -224,7 +227,7 @@ class ComposedManager implements Manager {
         ...createClusterHandlers({ store, random, clock, credentials }),
         ...createNodeHandlers({ store, clock: store.clock, raft: this.raft }),
         ...createMaintenanceHandlers({ store, random, raft: this.raft, usage: this.dispatcher.usage }),
-        ...createStatusHandlers({ store, clock, random, raft: this.raft, listGitFacts, listMissingBuilders }),
+        ...createStatusHandlers({ store, clock, random, raft: this.raft, ...statusSources }),
       }),
     )
     this.control = linearizable(control, (signal) => this.raft.readIndex(signal))
@@ -363,6 +366,7 @@ class ComposedManager implements Manager {
       }),
       new GitLoop({ store, clock, logger }),
       new ScheduleLoop({ store, clock, logger }),
+      this.#tagLoop,
       new ImageUpdater({ store, clock, logger, usage, registry: this.#tagQueries }),
     ]
   }

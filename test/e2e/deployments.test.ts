@@ -84,6 +84,15 @@ test('a release keeps the image of a service with data until --pull, and survive
   assert.equal(await imageOf('kept_store'), first)
   await deploy('--pull')
   assert.equal(await imageOf('kept_store'), second)
+
+  // A colleague without a login pulls with that of the service. Another stack has none.
+  const third = await push('kept3')
+  await sh.run('DOCKER_CONFIG=colleague essaim compose -f kept.yml -p kept pull')
+  await deploy('')
+  assert.equal(await imageOf('kept_store'), third)
+  const pullOther = 'essaim compose -f kept.yml -p other pull'
+  assert.match((await sh.try(`DOCKER_CONFIG=colleague ${pullOther}`)).stderr, /Nothing was pulled/)
+  assert.match((await sh.try(pullOther)).stderr, /shop:stable: pulled sha256:.*\n.*deploy:1: skipped/)
   await sh.run('essaim stack rm kept')
 })
 

@@ -1,4 +1,5 @@
 import { useState } from 'preact/hooks'
+import { describeNewerImages } from '../../../src/shared/api-types/newer-images.ts'
 import type { ClusterStatus, Problem } from '../../../src/shared/api-types/status.ts'
 import { href, useRoute } from '../app/router.ts'
 import { useMay } from '../data/user.ts'
@@ -45,6 +46,29 @@ export function Maintenance({ status }: { readonly status: ClusterStatus | undef
   return (
     <div class="problems" role="status">
       <Notice tone={status?.Maintenance ? 'busy' : 'idle'}>
+        <Advice text={text} />
+      </Notice>
+    </div>
+  )
+}
+
+/** Mentions the newer images of one stack, or of all. */
+export function NewerImages({
+  status,
+  stack,
+}: {
+  readonly status: ClusterStatus | undefined
+  readonly stack?: string
+}) {
+  const shown = status?.NewerImages?.filter(({ Stack }) => stack === undefined || Stack === stack) ?? []
+  const [first] = shown
+  if (first === undefined) return null
+  const names = shown.map(({ Stack }) => Stack).join(', ')
+  const text =
+    shown.length === 1 ? describeNewerImages(first) : `Newer images for ${names}. The page of each stack names them.`
+  return (
+    <div class="problems" role="status">
+      <Notice tone="idle">
         <Advice text={text} />
       </Notice>
     </div>

@@ -47,6 +47,7 @@ function apiSpec(spec: ClusterSpec): SwarmSpec {
       TaskHistoryRetentionLimit: spec.taskHistoryLimit,
       SchedulerStrategy: spec.schedulerStrategy,
       ...(spec.noPressureRelief && { NoPressureRelief: true }),
+      ...(spec.noImageCheck && { NoImageCheck: true }),
     },
     Raft: {
       SnapshotInterval: spec.raft?.snapshotInterval ?? 0,
@@ -102,6 +103,7 @@ export function mergeSpec(before: ClusterSpec | undefined, given: SwarmSpec): Cl
     taskHistoryLimit: given.Orchestration?.TaskHistoryRetentionLimit ?? base.taskHistoryLimit,
     schedulerStrategy: given.Orchestration?.SchedulerStrategy ?? base.schedulerStrategy,
     noPressureRelief: (given.Orchestration?.NoPressureRelief ?? base.noPressureRelief) || undefined,
+    noImageCheck: (given.Orchestration?.NoImageCheck ?? base.noImageCheck) || undefined,
     raft: mergeRaft(base.raft, given.Raft ?? {}),
     heartbeatPeriodNs: unlessZero(given.Dispatcher?.HeartbeatPeriod, base.heartbeatPeriodNs),
     ...certificateLife(unlessZero(ca.NodeCertExpiry, certificateLifeNs(base))),

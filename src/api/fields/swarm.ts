@@ -15,6 +15,7 @@ const SPEC = fieldsUnder('', [
   ['Orchestration.TaskHistoryRetentionLimit', 'integer', 'old tasks kept for a slot'],
   ['Orchestration.SchedulerStrategy', 'text', 'binpack, spread or pack (Essaim)'],
   ['Orchestration.NoPressureRelief', 'flag', 'tasks are not moved or killed for lack of memory (Essaim)'],
+  ['Orchestration.NoImageCheck', 'flag', 'registries are not asked daily for newer images (Essaim)'],
   ['Raft', 'object', 'settings of the Raft log'],
   ['Raft.SnapshotInterval', 'integer', 'log entries between snapshots; 64 MiB of entries also cause a snapshot'],
   ['Raft.KeepOldSnapshots', 'integer', 'stored, without effect: a manager keeps only its newest snapshot'],

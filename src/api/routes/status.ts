@@ -46,13 +46,23 @@ export function statusRoutes(deps: StatusRouteDeps): readonly ApiRoute[] {
 }
 
 async function status(ctx: Caller, deps: StatusRouteDeps): Promise<ClusterStatus> {
-  const { problems, hasMajority, nodes, stacks, maintenance, reminder, stopped } = await deps.problems(ctx.signal)
+  const { problems, hasMajority, nodes, stacks, maintenance, reminder, stopped, newerImages } = await deps.problems(
+    ctx.signal,
+  )
   const Stopped = stopped
     .filter(({ stack }) => maySee(ctx.user, stack))
     .map(({ name, stack, replicas }) => ({
       Name: name,
       Stack: stack,
       ...(replicas.length > 0 && { Replicas: replicas }),
+    }))
+  const NewerImages = newerImages
+    .filter(({ stack }) => maySee(ctx.user, stack))
+    .map(({ stack, images, baseImages, followsGit }) => ({
+      Stack: stack,
+      Images: images,
+      BaseImages: baseImages,
+      FollowsGit: followsGit,
     }))
   const isAdmin = ctx.user === undefined || hasRole(ctx.user, 'admin')
   return {
@@ -63,6 +73,7 @@ async function status(ctx: Caller, deps: StatusRouteDeps): Promise<ClusterStatus
     ...(maintenance && isAdmin && { Maintenance: maintenance }),
     ...(reminder && isAdmin && { Reminder: reminder }),
     ...(Stopped.length > 0 && { Stopped }),
+    ...(NewerImages.length > 0 && { NewerImages }),
   }
 }
 

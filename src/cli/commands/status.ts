@@ -5,6 +5,7 @@ import { ALERT_FORMATS, type AlertTarget } from '../../shared/api-types/status.t
 import type { ClusterStatus, Problem } from '../../shared/api-types/status.ts'
 import { failedPrecondition, unavailable } from '../../shared/base/errors.ts'
 import type { Cli, CommandSpec, GroupSpec } from '../command.ts'
+import { describeNewerImages } from '../../shared/api-types/newer-images.ts'
 import { describeStopped } from '../../shared/api-types/stops.ts'
 import { forEach } from '../each.ts'
 import { renderListing, type Fields } from '../output/listing.ts'
@@ -45,6 +46,7 @@ const status: CommandSpec = {
     if (state.Maintenance && !format) cli.stdout.write(`${state.Maintenance}\n\n`)
     cli.stdout.write(format ? renderListing(state.Problems, { ...listing, quiet: undefined }) : renderStatus(state))
     if (!format) for (const line of describeStopped(state.Stopped ?? [])) cli.stdout.write(`${line}\n`)
+    if (!format) for (const each of state.NewerImages ?? []) cli.stderr.write(`${describeNewerImages(each)}\n`)
     if (state.Reminder && !format) cli.stderr.write(`${state.Reminder}\n`)
     return state.Problems.length === 0 ? 0 : 1
   },

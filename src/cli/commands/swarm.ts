@@ -152,11 +152,22 @@ const leave: CommandSpec = {
   },
 }
 
+/** Docker and earlier versions ignore these fields, so the command reads them back. */
+const OWN_SWITCHES = [
+  { flag: '--image-check', option: 'imageCheck', field: 'NoImageCheck' },
+  { flag: '--pressure-relief', option: 'pressureRelief', field: 'NoPressureRelief' },
+] as const
+
 const update: CommandSpec = {
   name: 'update',
   help: 'Update the swarm',
   options: [
     ...SPEC_OPTIONS,
+    {
+      flags: '--image-check [bool]',
+      bool: true,
+      help: 'Ask registries once a day for newer images of stacks (default true; Essaim only)',
+    },
     {
       flags: '--pressure-relief [bool]',
       bool: true,
@@ -172,12 +183,9 @@ const update: CommandSpec = {
       query: { version: swarm.Version.Index },
       body: specWithFlags(swarm.Spec, options),
     })
-    // Docker and earlier versions ignore the field.
-    if (
-      options['pressureRelief'] === false &&
-      (await client.call('GET /swarm')).Spec.Orchestration.NoPressureRelief !== true
-    )
-      throw invalidArgument('flag', '--pressure-relief was not applied, because a manager does not know it')
+    for (const { flag, field } of OWN_SWITCHES.filter(({ option }) => options[option] === false))
+      if ((await client.call('GET /swarm')).Spec.Orchestration[field] !== true)
+        throw invalidArgument('flag', `${flag} was not applied, because a manager does not know it`)
     cli.stdout.write('Swarm updated.\n')
     if (options['autolock'] === true && !locked) cli.stdout.write(await unlockKeyHint(client))
     return 0

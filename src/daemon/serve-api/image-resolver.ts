@@ -31,6 +31,8 @@ export interface ImageResolver {
   resolve(image: string, registryAuth: string, signal: AbortSignal): Promise<ImageLookup>
   /** Finds an image on this node or another manager, without asking a registry. */
   onManagers(name: string, signal: AbortSignal): Promise<DistributionInspect | undefined>
+  /** As `onManagers`, with the facts that are not for clients. */
+  findCopy(name: string, signal: AbortSignal): Promise<Copy | undefined>
   /** Returns whether this node has an image of this name from its registry. */
   hasPulled(image: string): boolean
 }
@@ -103,8 +105,13 @@ export function createImageResolver(images: RegistryImages, managers: OtherManag
     const { Pulled: _pulled, ExposedPorts: _ports, Volumes: _volumes, ...shown } = found
     return { found: shown, isCopy: error !== undefined, ...describeFailure(error) }
   }
+  const findCopy: ImageResolver['findCopy'] = async (name, signal) => {
+    const local = localImage(images, name)
+    return local ? toCopy(local, name) : await ofOtherManagers(managers, name, signal)
+  }
   return {
     inspect,
+    findCopy,
     distribution: async (reference, options) => (await inspect(reference, options)).found,
     async resolve(image, registryAuth, signal) {
       if (image.includes('@')) return { pinned: { reference: image, platforms: [] } }
@@ -119,8 +126,7 @@ export function createImageResolver(images: RegistryImages, managers: OtherManag
       }
     },
     async onManagers(name, signal) {
-      const local = localImage(images, name)
-      const found = local ? toCopy(local, name) : await ofOtherManagers(managers, name, signal)
+      const found = await findCopy(name, signal)
       return found && { Descriptor: found.Descriptor, Platforms: found.Platforms }
     },
     hasPulled(image) {

@@ -56,8 +56,9 @@ export function createImageNames(images: ImageService, { peers, remoteEngine }: 
       const reference = parseReference(name)
       for (const repository of namesFor(deployer, familiarName(reference))) {
         const tagged = `${repository}:${reference.tag ?? 'latest'}`
-        const pinned = toPinned(tagged, reference.digest, await resolver.onManagers(tagged, signal))
-        if (pinned !== undefined) return pinned
+        const copy = await resolver.findCopy(tagged, signal)
+        const pinned = toPinned(tagged, reference.digest, copy)
+        if (pinned !== undefined) return { reference: pinned, isPulled: copy?.Pulled === true }
       }
       return undefined
     },

@@ -57,6 +57,7 @@ interface StatusComponents {
   readonly raft: Pick<RaftNode, 'status'>
   readonly listGitFacts?: (view: ReadView) => readonly GitFacts[]
   readonly listMissingBuilders?: (view: ReadView) => readonly MissingBuilder[]
+  readonly listNewerImages?: (view: ReadView) => ProblemList['newerImages']
 }
 
 export type StatusHandlers = ReturnType<typeof createStatusHandlers>
@@ -77,6 +78,7 @@ export function createStatusHandlers(components: StatusComponents) {
       maintenance: describeOpen(facts.maintenance),
       reminder: formatReminder(facts),
       stopped: listStoppedServices(facts),
+      newerImages: store.view((view) => components.listNewerImages?.(view) ?? []),
     }
   }
   return {

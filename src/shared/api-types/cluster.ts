@@ -29,6 +29,7 @@ export interface SwarmSpec {
     readonly TaskHistoryRetentionLimit?: Nullable<number>
     /** Essaim only: tasks are not moved or killed for lack of memory. */
     readonly NoPressureRelief?: Nullable<boolean>
+    readonly NoImageCheck?: Nullable<boolean>
     /** Only in Essaim: "binpack", "spread" or "pack". */
     readonly SchedulerStrategy?: string
   }>

@@ -40,6 +40,9 @@ export const STACK_TAGS_LEVEL = 11
 /** Needed for `compose run`. An earlier build would deploy the command's service, and stop a detached command. */
 export const COMPOSE_RUN_LEVEL = 11
 
+/** From this level on, an upgrade records the volumes for whose restore points it has waited in vain. */
+export const SLOW_POINTS_LEVEL = 11
+
 /** Needed for slot volumes. An earlier build would create an empty volume instead of adopting the anonymous one. */
 export const SLOT_VOLUMES_LEVEL = 10
 

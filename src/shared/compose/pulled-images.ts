@@ -9,7 +9,7 @@ import { selectEnabled } from './profiles.ts'
 import type { ComposeService } from './schema.ts'
 import { enableServices, listWithDependencies, type Selection } from './selection.ts'
 
-export interface PullOptions extends Selection {
+export interface PullSelection extends Selection {
   readonly stack: string
   /** Replaces the `pull_policy` of all services. */
   readonly policy: string | undefined
@@ -33,7 +33,7 @@ export interface PullList {
  * Returns the images of the selected services, of their `pre_start` steps and of their mounts, each once.
  * @throws not-found `service-not-found`
  */
-export function listImagesToPull(loaded: ComposeFile, options: PullOptions): PullList {
+export function listImagesToPull(loaded: ComposeFile, options: PullSelection): PullList {
   const file = enableServices(loaded, options.services)
   const images = new Map<string, ImageToPull>()
   const skipped: PullList['skipped'][number][] = []
@@ -64,7 +64,7 @@ function listImages(service: ComposeService): readonly string[] {
 }
 
 /** Returns why the service's own image is not pulled. It is built under the same conditions as in `findImage`. */
-function findReasonToSkip(file: ComposeFile, options: PullOptions, name: string, policy: string): string | undefined {
+function findReasonToSkip(file: ComposeFile, options: PullSelection, name: string, policy: string): string | undefined {
   if (policy === 'never' || policy === 'build') return `its pull_policy is ${policy}`
   const { services } = file.project
   const { image = '', build } = services.get(name) ?? {}

@@ -11,8 +11,12 @@ import type { BlobSource } from '../../runtime/registry/index.ts'
 
 /** Finds images by their names, with the permissions of an admin or of a deployer. It works on managers. */
 export interface ImageNames {
-  /** Returns `name@digest` of an image that was built or loaded on a manager. Asks no registry. */
-  findOnManagers(deployer: StoredUser | undefined, name: string, signal: AbortSignal): Promise<string | undefined>
+  /** Returns `name@digest` of an image that a manager has under this name, and its origin. Asks no registry. */
+  findOnManagers(
+    deployer: StoredUser | undefined,
+    name: string,
+    signal: AbortSignal,
+  ): Promise<{ readonly reference: string; readonly isPulled: boolean } | undefined>
   /** Returns `name@digest` as the registry says now. @throws permission-denied `not-granted`; the errors of a pull */
   findInRegistry(deployer: StoredUser | undefined, name: string, login: string, signal: AbortSignal): Promise<string>
   /**

@@ -15,6 +15,7 @@ import { listBuildInputs } from '../../shared/dockerfile/index.ts'
 import { BUILD_EVENT, type BuildEvent, type BuildOrder, type FetchOrder } from '../../shared/peer/calls/builds.ts'
 import { toImageVolumes } from '../../shared/service-spec/slot-volumes.ts'
 import { parseReference } from '../../runtime/image/index.ts'
+import { chooseBase } from './bases.ts'
 import type { ImageParts } from './parts.ts'
 import { queryImagePresence, chooseSources, copyImage, locateImage, toSource, waitForSpareCopies } from './delivery.ts'
 import { readMessage, sendMessage } from './frames.ts'
@@ -48,11 +49,12 @@ type BuiltImage = NonNullable<BuildEvent['built']>
  */
 export async function buildOnNode(parts: ImageParts, build: RemoteBuild): Promise<ImageBuild> {
   const { uploadScope, spec, node, key, signal } = build
-  const sources = await findBases(parts, build)
+  const { sources, warnings } = await findBases(parts, build)
   const foreign = Object.entries(sources).filter(([name]) => !Object.hasOwn(build.parents, name))
   const bases = Object.fromEntries(foreign.map(([name, { reference }]) => [name, reference]))
   // The next leader must find the same versions.
-  if (foreign.some(([name]) => build.knownBases[name] !== bases[name])) await record(parts, build, { bases })
+  if (foreign.length > 0) await record(parts, build, { bases }, warnings[0])
+  for (const warning of warnings) parts.logs.append(build.workKey, `Warning: ${warning}\n`)
   for (const tree of [spec.context, ...listSources(spec, 'tree')])
     await parts.trees.bringTo(node.id, { stack: uploadScope, tree }, signal)
   const built = await follow(parts, build, toOrder(build, sources)).catch(async (error: unknown) => {
@@ -77,10 +79,15 @@ const listSources = ({ contexts }: BuildSpec, ...kinds: readonly string[]): read
   Object.values(contexts).flatMap(({ source }) => (source && kinds.includes(source.$case) ? source.value : []))
 
 /** Stores what is known of a build that has no image. */
-async function record({ control }: ImageParts, build: RemoteBuild, known: Partial<ImageBuild>): Promise<void> {
+async function record(
+  { control }: ImageParts,
+  build: RemoteBuild,
+  known: Partial<ImageBuild>,
+  warning?: string,
+): Promise<void> {
   const { releaseId, workKey, key, signal } = build
   const result = { $case: 'built', value: { ...ImageBuild.create({ key }), ...known } } as const
-  await control.recordImageResult({ releaseId, key: workKey, result, hiddenFiles: [] }, signal)
+  await control.recordImageResult({ releaseId, key: workKey, result, hiddenFiles: [], warning }, signal)
 }
 
 /**
@@ -100,6 +107,7 @@ async function checkWorkersResult({ proofs }: ImageParts, build: RemoteBuild, bu
 async function findBases(parts: ImageParts, build: RemoteBuild) {
   const { spec, node, architecture, keeperIds, signal } = build
   const sources = new Map<string, FetchOrder>()
+  const warnings: string[] = []
   try {
     const options = { ...spec, platform: `linux/${architecture}`, contexts: Object.keys(spec.contexts) }
     const names = [...listBuildInputs(spec.dockerfile, options).images, ...listSources(spec, 'image', 'build')]
@@ -107,7 +115,8 @@ async function findBases(parts: ImageParts, build: RemoteBuild) {
       throw invalidArgument('bad-dockerfile', `the Dockerfile names more than ${MAX_BASE_IMAGES} images`)
     for (const name of names) {
       const registryAuth = spec.registryAuth[parseReference(name).domain] ?? ''
-      const reference = await findBase(parts, build, name, registryAuth)
+      const { reference, warning } = await chooseBase(parts, build, name, registryAuth)
+      if (warning !== undefined) warnings.push(toSafeText(warning).slice(0, MAX_ERROR_LENGTH))
       // A manager with a full disk takes no copies, but it has the images that were loaded there.
       const asked = [...parts.peers.managers(), ...keeperIds].slice(0, MAX_NODES_ASKED)
       const nodeIds = chooseSources(asked, await locateImage(parts, reference, asked, signal))
@@ -118,22 +127,7 @@ async function findBases(parts: ImageParts, build: RemoteBuild) {
     if (error instanceof EssaimError && error.class === 'unavailable') throw error
     throw failedPrecondition('build-failed', messageOf(error), { cause: error })
   }
-  return Object.fromEntries(sources)
-}
-
-/**
- * As in Docker, a base image keeps its version until a build has `pull`. So it also survives the manager that had its
- * name.
- */
-async function findBase({ names }: ImageParts, build: RemoteBuild, name: string, login: string): Promise<string> {
-  const { deployer, knownBases, parents, spec, signal } = build
-  if (Object.hasOwn(parents, name)) return parents[name] ?? ''
-  const known = Object.hasOwn(knownBases, name) ? knownBases[name] : undefined
-  if (spec.pull) return await names.findInRegistry(deployer, name, login, signal)
-  const loaded = await names.findOnManagers(deployer, name, signal)
-  if (loaded !== undefined) return loaded
-  if (known !== undefined && (await names.mayReuse(deployer, known, login, signal))) return known
-  return await names.findInRegistry(deployer, name, login, signal)
+  return { sources: Object.fromEntries(sources), warnings }
 }
 
 function toOrder(build: RemoteBuild, bases: BuildOrder['bases']): BuildOrder {

@@ -63,8 +63,6 @@ const isOnlyInEssaim = ({ compose }: Situation): boolean => compose === undefine
 const isLostFrom = (situation: Situation, ...paths: readonly string[]): boolean =>
   situation.essaim === undefined && isFileIn(situation, paths)
 
-const followsTag = ({ server }: Situation): boolean => server?.isBuilt === false && !hasData(server)
-
 /** Returns true if Essaim has replaced a task, and so lost files outside volumes, while Compose has done nothing. */
 const isReplacement = (situation: Situation): boolean =>
   situation.restarted.essaim &&
@@ -82,8 +80,7 @@ function sendsOtherFiles(situation: Situation): boolean {
 
 /** The rows of "Intended differences" in docs/reference/compose.md, by their first cell. */
 export const INTENDED: Readonly<Record<string, (situation: Situation) => boolean>> = {
-  'A tag has moved': (situation) =>
-    isEdit(situation, 'tag') && followsTag(situation) && (situation.fact === 'image' || isReplacement(situation)),
+  'A tag has moved': ({ fact, essaim = '' }) => fact === 'questions' && essaim.includes('has a newer version'),
   'The tag of a base image has moved': (situation) =>
     isEdit(situation, 'tag') &&
     situation.server?.isBuilt === true &&

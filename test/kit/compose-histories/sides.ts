@@ -229,6 +229,7 @@ export class EssaimSide implements Side {
 
 /** Returns the flag that a refusal offers as an answer. */
 function findAnswer({ untracked }: Project, refusal: string): readonly string[] | undefined {
+  if (refusal.includes('has a newer version')) return ['--resolve-image', 'changed']
   const token = /--confirm [0-9a-f]{24}\b/.exec(refusal)?.[0].split(' ')
   return token ?? (refusal.includes('--untracked') ? ['--untracked', untracked] : undefined)
 }

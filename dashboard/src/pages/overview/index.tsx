@@ -13,6 +13,7 @@ import {
   formatList,
   Loaded,
   Maintenance,
+  NewerImages,
   Page,
   Problems,
   Section,
@@ -61,6 +62,7 @@ export function Overview() {
       {status.error && <Loaded live={status}>{() => null}</Loaded>}
       <Maintenance status={status.data} />
       <Problems problems={problems} />
+      <NewerImages status={status.data} />
       {services && <Applications services={services} problems={problems} />}
       <Section title="Nodes" actions={<Legend services={services ?? NONE} />}>
         <Loaded live={nodes}>

@@ -16,6 +16,7 @@ import {
   formatCount,
   formatList,
   Loaded,
+  NewerImages,
   Page,
   Problems,
   serviceNameOf,
@@ -120,7 +121,8 @@ function StackPage({ name, deploys }: PageProps & { readonly deploys: boolean })
   const showsReleases = tab === 'releases'
   const live = useServices()
   const services = live.data?.filter((service) => serviceStackOf(service) === name) ?? []
-  const problems = useStatus().data?.Problems ?? []
+  const status = useStatus().data
+  const problems = status?.Problems ?? []
   const { tone, text } = describeStack(services, problems)
   const summary = services.length > 0 && (
     <State tone={tone}>{`${text} · ${formatCount(services.length, 'service')}`}</State>
@@ -146,6 +148,7 @@ function StackPage({ name, deploys }: PageProps & { readonly deploys: boolean })
   return (
     <Page title={name} stack={name} parents={PARENTS} summary={summary} actions={actions}>
       <Problems problems={problems.filter(({ Stack }) => Stack === name)} />
+      <NewerImages status={status} stack={name} />
       {!showsReleases && <ReleaseNotice stack={name} />}
       <Tabs
         tabs={{

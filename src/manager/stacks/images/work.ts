@@ -30,6 +30,10 @@ import { planDelivery } from './delivery.ts'
 import { noteHiddenFiles } from './hidden-files.ts'
 import { endImages, imagesOfStack, listParents } from './images.ts'
 import { architectureOf, listKeepingManagers, listKeepingWorkers } from './nodes.ts'
+import { containerOf } from '../../service-state.ts'
+
+/** Once a release has this many notes, the warnings of its builds are only in their log. */
+const MAX_NOTES = 30
 
 /** Returns `ImageWork.key`. It includes the creation time, because release ids repeat when a stack is recreated. */
 export const toWorkKey = ({ id, meta }: ReleaseImages): string =>
@@ -96,9 +100,26 @@ function assignBuild(
     parents: Object.fromEntries(listParents(spec, images.builds).map(({ name, image }) => [name, image])),
     hasBegun: images.builds.some(({ nodeId }) => nodeId !== ''),
     knownBases: listKnownBases(view, stack, deployerId),
+    chosenBases: build.bases,
+    isDatabase: isForDatabase(view, images, build),
     keeperIds: [...listKeepingManagers(view), ...listKeepingWorkers(view, service)],
     architecture: architectureOf(node),
   }
+}
+
+/** On a new base image, even an unchanged step such as `apt-get install postgresql` may install another server. */
+function isForDatabase(view: ReadView, { id, builds }: ReleaseImages, build: ImageBuild): boolean {
+  // Each build comes after its parents, so one pass finds all that are made from this one.
+  const derived = new Set([build.name])
+  for (const { name, spec } of builds)
+    if (spec && listParents(spec, builds).some((parent) => derived.has(parent.name))) derived.add(name)
+  // A release that only builds has the services as they run, and not with their new images.
+  const users = builds.filter(({ name }) => derived.has(name)).map(({ service }) => service)
+  const entries = view.get('releaseContent', id)?.services ?? []
+  return entries.some(
+    ({ name, spec, wasDatabase }) =>
+      wasDatabase && (users.includes(name) || derived.has(containerOf(spec)?.image ?? '')),
+  )
 }
 
 function readEarlierBuilds(
@@ -137,12 +158,13 @@ function requirePermissions(view: ReadView, { id, stack }: ReleaseImages): Store
 }
 
 /** Stores the result of a build or delivery. Does nothing if the work has already ended. */
-export function recordResult(view: WriteView, { result, hiddenFiles, ...work }: ImageResult): void {
+export function recordResult(view: WriteView, { result, hiddenFiles, warning, ...work }: ImageResult): void {
   const images = findOpenImages(view, work)
   if (images === undefined || result === undefined) return
   switch (result.$case) {
     case 'built':
       recordBuild(view, images, result.value)
+      if (warning !== undefined) noteWarning(view, images.id, warning)
       break
     case 'delivered':
       view.update('releaseImages', { ...images, ended: true })
@@ -168,6 +190,12 @@ function recordBuild(view: WriteView, images: ReleaseImages, result: ImageBuild)
   const volumes = (view.cluster()?.featureLevel ?? 0) >= SLOT_VOLUMES_LEVEL ? result.volumes : undefined
   if (image === '') updateBuild(view, images, key, { bases, hasTriggers })
   else updateBuild(view, images, key, { image, architecture, bases, hasTriggers, parents, volumes, spec: undefined })
+}
+
+function noteWarning(view: WriteView, releaseId: string, warning: string): void {
+  const release = view.get('release', releaseId)
+  if (release === undefined || release.notes.includes(warning) || release.notes.length >= MAX_NOTES) return
+  view.update('release', { ...release, notes: [...release.notes, warning] })
 }
 
 function updateBuild(view: WriteView, images: ReleaseImages, key: string, change: Partial<ImageBuild>): void {

@@ -96,6 +96,17 @@ export const StoppedService = z.object({
 })
 export type StoppedService = Infer<typeof StoppedService>
 
+/** The tags of one stack that pointed to another version at the last daily check. */
+export const NewerImages = z.object({
+  Stack: TEXT,
+  Images: TEXTS,
+  /** Those from which its running images were built. */
+  BaseImages: TEXTS,
+  /** The stack is deployed from a repository. */
+  FollowsGit: FLAG,
+})
+export type NewerImages = Infer<typeof NewerImages>
+
 /** A viewer or deployer gets the problems of nodes and of its own stacks. */
 export const ClusterStatus = z.object({
   /** Critical ones first. */
@@ -110,6 +121,8 @@ export const ClusterStatus = z.object({
   Reminder: z.optional(TEXT),
   /** The services that users have stopped, which are no problems either. */
   Stopped: z.optional(z.array(StoppedService)),
+  /** Available updates. They are no problems, and cause no alerts. */
+  NewerImages: z.optional(z.array(NewerImages)),
 })
 export type ClusterStatus = Infer<typeof ClusterStatus>
 

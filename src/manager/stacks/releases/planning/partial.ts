@@ -7,6 +7,7 @@ import type { DesiredStack } from '../../../../../proto/gen/releases.ts'
 import { nameOf } from '../../../../shared/access/index.ts'
 import type { ReleaseInputs } from '../../../../shared/api-types/releases.ts'
 import { listServices } from '../../../stack-index.ts'
+import { runsDatabase } from '../../../volumes/index.ts'
 import { contentOf, listReleases } from '../model/records.ts'
 import { readTraits, type Writer } from '../model/writes.ts'
 import type { Draft } from './draft.ts'
@@ -45,14 +46,15 @@ export const parseInputs = (json: string) => JSON.parse(json || '{}') as Release
 export function toOmittedEntry({ writer }: Draft, service: Service): ReleaseService {
   const name = nameOf(service)
   const earlier = findLastFromFiles(writer)?.content.services.find((entry) => entry.name === name)
-  const { dependsOn, hasOrder, hasRollbackOrder, hasFailureAction, wasDatabase, imageVolumes, dockerfile } =
+  const { dependsOn, hasOrder, hasRollbackOrder, hasFailureAction, imageVolumes, dockerfile } =
     earlier ?? ReleaseService.create({ hasOrder: true })
-  const declared = { dependsOn, hasOrder, hasRollbackOrder, hasFailureAction, wasDatabase, imageVolumes, dockerfile }
+  const declared = { dependsOn, hasOrder, hasRollbackOrder, hasFailureAction, imageVolumes, dockerfile }
   const { spec, acceptedPorts } = service
   return {
     ...ReleaseService.create({ name, isLeftover: true }),
     ...declared,
     ...readTraits(service),
+    wasDatabase: runsDatabase(writer.view, service),
     spec,
     acceptedPorts,
   }

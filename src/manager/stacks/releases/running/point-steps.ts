@@ -14,6 +14,7 @@ import {
   type Volume,
 } from '../../../../../proto/gen/objects.ts'
 import { formatLoss } from '../../../../shared/api-types/volume-history.ts'
+import { SLOW_POINTS_LEVEL } from '../../../../shared/base/feature-level.ts'
 import { endPointOrder, followPoint, holdsStart, listMigrationRuns, orderPoint } from '../../../volumes/index.ts'
 import { imageOf } from '../model/databases.ts'
 import { BEST_EFFORT_LIMITS } from '../planning/code-points.ts'
@@ -21,11 +22,10 @@ import { formatObstacle } from '../planning/points.ts'
 import { hasEnded } from '../model/records.ts'
 import type { Run } from '../run.ts'
 import { CONTINUE, failed, WROTE, type StepResult } from '../step-result.ts'
+import { chooseTimeout } from './point-timeouts.ts'
 
 /** A required point may cost as much space and pause time as a backup. */
 const REQUIRED_LIMITS = { maxBytes: Number.MAX_SAFE_INTEGER, maxPauseMs: 60_000 }
-/** A release waits this long for the copies of best-effort points, and as long again for their capture. */
-const PATIENCE_MS = { usual: 5_000, required: 10 * 60_000 }
 
 export const isOpen = ({ point, failure }: ReleasePoint): boolean => point === undefined && failure === ''
 
@@ -80,13 +80,15 @@ function describeNewest({ view, context }: Run, { volumeId, id }: ReleasePoint):
 /** Takes the best-effort points before the release changes its first service. Returns undefined when none is left. */
 function awaitCodePoints(run: Run): StepResult | undefined {
   for (const planned of run.release.points) {
-    const { bestEffort, required, goal, volumeId, id } = planned
+    const { bestEffort, goal, volumeId, id } = planned
     if (bestEffort?.dueAtMs === 0) change(run, planned, { bestEffort: { ...bestEffort, dueAtMs: run.nowMs } })
     if (!bestEffort?.dueAtMs || !isOpen(planned)) continue
     if (goal === PointGoal.TAKE ? isJoint(run, planned) : isCopied(run, planned)) continue
-    const limitMs = PATIENCE_MS[required ? 'required' : 'usual'] * (goal === PointGoal.TAKE ? 2 : 1)
+    const { kind, limitMs } = chooseTimeout(run, planned)
     if (run.nowMs - bestEffort.dueAtMs <= limitMs) continue
     recordFailure(run, planned, `its node did not make it within ${limitMs / 1_000} s`)
+    if (kind === 'upgrade' && (run.view.cluster()?.featureLevel ?? 0) >= SLOW_POINTS_LEVEL)
+      change(run, planned, { bestEffort: { ...bestEffort, wasTooSlow: true } })
     endPointOrder(run.view, [volumeId], id)
   }
   const open = run.release.points.filter((each) => each.bestEffort && isOpen(each))

@@ -21,6 +21,7 @@ import { writePointResult } from '../../../../../src/manager/volumes/points.ts'
 import { SLOT_VOLUMES_LEVEL } from '../../../../../src/shared/base/feature-level.ts'
 import { STACK_LABEL } from '../../../../../src/shared/base/stack-labels.ts'
 import { ReleaseScene, toRollback, type ServiceSketch, type StackSketch } from '../../../../sim/release-scene.ts'
+import { at } from '../../../../sim/tag-scene.ts'
 import { volumeWorkers } from '../../../../sim/volume-worker.ts'
 import { shop, startsOf, toRunRequest } from './shop.ts'
 
@@ -247,6 +248,28 @@ test('a node that never responds for the point of new code blocks no release', a
   assert.equal(State, 'complete')
   assert.match(Notes.join(), /shop_db got no restore point, because its node did not make it within 5 s(,|$)/)
   await assert.rejects(scene.begin(WITH_DATA), /has no restore point of shop_/)
+})
+
+test('an upgrade of a pulled image waits longer for its points, unless that gains little', async () => {
+  const slow = { untilMs: 0, newestPointMs: 0 }
+  const scene: ReleaseScene = await startWithoutMigration(() =>
+    scene.cluster.clock.wallMs() < slow.untilMs ? PointResult.create(slow) : undefined,
+  )
+  let digest = 0
+  const upgrade = async (copyMs: number, ageMs = 3_600_000): Promise<string> => {
+    slow.untilMs = scene.cluster.clock.wallMs() + copyMs
+    slow.newestPointMs = scene.cluster.clock.wallMs() - ageMs
+    const web = { image: at('app:1', ++digest), volume: 'shop_files' }
+    const { State, Notes } = await scene.deploy({ services: { ...withoutMigration(1).services, web } })
+    assert.equal(State, 'complete')
+    return /shop_db got no restore point.*? within (\d+ s)/.exec(Notes.join())?.[1] ?? 'taken'
+  }
+  assert.equal(await upgrade(20_000), 'taken')
+  assert.equal(await upgrade(20_000, 60_000), '5 s', 'the volumes have recent points')
+  assert.equal(await upgrade(Infinity), '120 s')
+  assert.equal(await upgrade(20_000), '5 s', 'the last wait was in vain')
+  assert.equal(await upgrade(0), 'taken')
+  assert.equal(await upgrade(20_000), 'taken')
 })
 
 test("a release that skips a point names the age of the volume's newest one", async () => {

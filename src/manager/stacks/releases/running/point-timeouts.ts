@@ -1,0 +1,58 @@
+/** Decides how long a release waits for a best-effort restore point. See docs/design/releases.md#restore-points. */
+import { PointGoal, type ReleasePoint, type ReleaseService } from '../../../../../proto/gen/objects.ts'
+import { digestIn } from '../../../../shared/releases/built-images.ts'
+import { hasData } from '../../../../shared/releases/service-data.ts'
+import { isClusterImage } from '../../../../shared/syntax/image-reference.ts'
+import { imageOf } from '../model/databases.ts'
+import { contentOf, listReleases } from '../model/records.ts'
+import type { Run } from '../run.ts'
+
+/** A release waits this long for the copies of its points, and as long again for their capture. */
+const COPY_TIMEOUTS_MS = { usual: 5_000, upgrade: 2 * 60_000, required: 10 * 60_000 }
+/** The period of a small volume's periodic points. A restore of such a point loses little. */
+const RECENT_MS = 5 * 60_000
+
+export interface PointTimeout {
+  readonly kind: keyof typeof COPY_TIMEOUTS_MS
+  /** Counts from the moment at which the release began to wait. */
+  readonly limitMs: number
+}
+
+export function chooseTimeout(run: Run, planned: ReleasePoint): PointTimeout {
+  const kind = classify(run, planned)
+  return { kind, limitMs: COPY_TIMEOUTS_MS[kind] * (planned.goal === PointGoal.TAKE ? 2 : 1) }
+}
+
+function classify(run: Run, planned: ReleasePoint): PointTimeout['kind'] {
+  if (planned.required) return 'required'
+  if (!contentOf(run.view, run.release).services.some(isUpgrade)) return 'usual'
+  // The copy is done, so little time is left to save. The wait for other volumes may have used up the usual limit.
+  if (planned.goal === PointGoal.TAKE) return 'upgrade'
+  if (hasTimedOutBefore(run, planned)) return 'usual'
+  // A rollback needs the points of all volumes. So if the release waits for one of them, it waits for the others too.
+  const possible = run.release.points.filter(
+    (each) => each.bestEffort && each.failure === '' && !hasTimedOutBefore(run, each),
+  )
+  return possible.every((each) => hasRecentPoint(run, each)) ? 'usual' : 'upgrade'
+}
+
+/** Returns whether a service with data gets another pulled image, which often migrates as it starts. */
+function isUpgrade({ spec, before }: ReleaseService): boolean {
+  if (spec === undefined || before === undefined || isClusterImage(imageOf(spec))) return false
+  return digestIn(imageOf(spec)) !== digestIn(imageOf(before)) && hasData({ spec })
+}
+
+/** Returns false until the volume's node has reported its newest point. */
+function hasRecentPoint({ view, context }: Run, { volumeId, id }: ReleasePoint): boolean {
+  const order = view.get('volume', volumeId)?.pointOrder
+  const timeMs = order?.id === id ? order.result?.newestPointMs : undefined
+  return timeMs !== undefined && timeMs > 0 && context.dateMs - timeMs <= RECENT_MS
+}
+
+/** Returns whether an upgrade has waited for this volume in vain, and no later release has got a point of it. */
+function hasTimedOutBefore({ view, release }: Run, { volumeId }: ReleasePoint): boolean {
+  const earlier = listReleases(view, release.stack).filter(({ number }) => number < release.number)
+  const attempts = earlier.flatMap(({ points }) => points).filter((each) => each.volumeId === volumeId)
+  const decisive = attempts.find(({ point, bestEffort }) => point !== undefined || bestEffort?.wasTooSlow === true)
+  return decisive !== undefined && decisive.point === undefined
+}
