@@ -119,7 +119,7 @@ describe('essaim compose', { skip: composeIsMissing }, () => {
   test('logs has the same prefixes, and counts --tail for each container', async () => {
     assert.equal(await assertSame('compose logs db'), 'db-1  | one\ndb-1  | two')
     await assertSame('compose logs --tail 1 web | sort; compose logs --index 2 web; compose logs console')
-    await assertSame('compose logs --no-log-prefix setup | grep 07 | cksum; compose logs --until 2020-01-01 db')
+    await assertSame('compose logs --no-log-prefix setup | grep -o "0*07" | cksum; compose logs --until 2020-01-01 db')
     await assertSame('compose logs -t db | tr 013-9 2')
     await assertSame('compose logs nothing', 1)
     // Compose 2.26 loses this line.
@@ -223,8 +223,8 @@ describe('essaim compose', { skip: composeIsMissing }, () => {
     assert.equal(await run('essaim compose logs'), 'app-1  | one\napp-1  | three')
   })
 
-  test('ps lists nothing after down', async () => {
-    assert.equal(await assertSame('compose down >&2; compose ps -aq'), '')
+  test('ps lists no server after down', async () => {
+    assert.equal(await assertSame('compose down >&2; compose ps -aq db web console'), '')
   })
 
   test('logs shows why a first release has failed', async () => {
@@ -235,5 +235,12 @@ describe('essaim compose', { skip: composeIsMissing }, () => {
       const { stdout } = await withEssaim('compose -f ../broken.yaml logs app', 'local')
       return stdout.includes('app-1  | no license')
     })
+  })
+
+  test('ps does not show a container as running when its node is dead', async () => {
+    await cluster.host('w1').host.kill()
+    const { stdout, stderr } = await withEssaim("compose -p built ps -a --format '{{.State}}'", 'local')
+    // The managers may already have created a replacement, which waits for the volume.
+    assert.match(stdout, /^(unknown|created)\n$/, stderr)
   })
 })

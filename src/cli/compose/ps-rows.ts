@@ -9,7 +9,9 @@ import { toContainerName, toServiceKey, type Replica } from './replicas.ts'
 
 export interface Row extends Replica {
   /** Missing if there is none, if its node does not respond, or if the user is a viewer. */
-  readonly container: ContainerInspect | undefined
+  readonly container?: ContainerInspect
+  /** Its last report says that it runs, but its node does not confirm that. */
+  readonly isUnreachable?: boolean
 }
 
 export const PS_COLUMNS = '{{.Name}}\t{{.Image}}\t{{.Command}}\t{{.Service}}\t{{.RunningFor}}\t{{.Status}}\t{{.Ports}}'
@@ -17,7 +19,8 @@ const MAX_COMMAND_LENGTH = 20
 
 /** Returns '' for a replica without a container. */
 export const containerIdOf = ({ task }: Replica): string => task.Status.ContainerStatus?.ContainerID ?? ''
-export const stateOf = ({ container, state }: Row): string => container?.State.Status ?? state
+export const stateOf = ({ container, state, isUnreachable }: Row): string =>
+  isUnreachable ? 'unknown' : (container?.State.Status ?? state)
 const exitCodeOf = ({ container, task }: Row): number =>
   (container?.State ?? task.Status.ContainerStatus)?.ExitCode ?? 0
 const mountsOf = ({ container }: Row): ContainerInspect['Mounts'] => container?.Mounts ?? []
@@ -72,6 +75,8 @@ function formatStatus(row: Row, nowMs: number): string {
   const lastExit = `(${exitCodeOf(row)}) ${formatAge(FinishedAt, nowMs)} ago`
   const health = findHealth(row).replace('starting', 'health: starting')
   switch (stateOf(row)) {
+    case 'unknown':
+      return 'Unknown'
     case 'created':
       return Err ? `Created (${Err})` : 'Created'
     case 'running':

@@ -1,7 +1,6 @@
 /** `essaim compose ps`. */
 import pLimit from 'p-limit'
-import type { ContainerInspect } from '../../shared/api-types/containers.ts'
-import { hasClass, invalidArgument, messageOf } from '../../shared/base/errors.ts'
+import { invalidArgument, messageOf } from '../../shared/base/errors.ts'
 import type { Cli, CommandSpec, OptionValues } from '../command.ts'
 import { renderListing } from '../output/listing.ts'
 import { toLines } from '../output/releases.ts'
@@ -12,9 +11,9 @@ import { findServices, openProject, type OpenedProject } from './project.ts'
 import { containerIdOf, createFields, PS_COLUMNS, stateOf, type Row } from './ps-rows.ts'
 import { listReplicas, MAX_CONCURRENT_CALLS, toContainerName, toServiceKey, type Replica } from './replicas.ts'
 
-const ACTIVE_STATES = ['paused', 'restarting', 'running']
+const ACTIVE_STATES = ['paused', 'restarting', 'running', 'unknown']
 const STATES = [...ACTIVE_STATES, 'created', 'dead', 'exited', 'removing']
-/** After this time, a row shows what the cluster knows without the container's node. */
+/** After this time, the state of a container counts as unknown. */
 const INSPECT_TIMEOUT_MS = 10_000
 
 export const ps: CommandSpec = {
@@ -35,10 +34,7 @@ export const ps: CommandSpec = {
     const states = parseStates(options)
     const project = await openProject(cli, options, 'use')
     const replicas = await listShownReplicas(cli, project, names, options)
-    const rows = await pLimit(MAX_CONCURRENT_CALLS).map(replicas, async (replica) => ({
-      ...replica,
-      container: await inspect(cli, replica),
-    }))
+    const rows = await pLimit(MAX_CONCURRENT_CALLS).map(replicas, (replica) => inspect(cli, replica))
     const shown = rows.filter((row) => states.includes(stateOf(row)))
     cli.stdout.write(toOutputText(cli.stdout, formatRows(shown, options, cli.now())))
     return 0
@@ -77,19 +73,20 @@ async function listShownReplicas(
   return present.sort((a, b) => toContainerName(a).localeCompare(toContainerName(b), 'en', { numeric: true }))
 }
 
-async function inspect(cli: Cli, replica: Replica): Promise<ContainerInspect | undefined> {
-  if (containerIdOf(replica) === '') return undefined
+async function inspect(cli: Cli, replica: Replica): Promise<Row> {
+  if (containerIdOf(replica) === '') return replica
   const signal = AbortSignal.any([cli.signal, AbortSignal.timeout(INSPECT_TIMEOUT_MS)])
   try {
     const container = await cli.client().call('GET /containers/{id}/json', { params: { id: replica.task.ID }, signal })
     // A viewer gets only a summary, which says less than the task.
-    return Object.hasOwn(container, 'Path') ? container : undefined
+    return Object.hasOwn(container, 'Path') ? { ...replica, container } : replica
   } catch (error) {
     cli.signal.throwIfAborted()
-    if (hasClass(error, 'not-found')) return undefined
+    // The container of an ended task may have been pruned.
+    if (!ACTIVE_STATES.includes(replica.state)) return replica
     const reason = signal.aborted ? 'its node does not respond' : messageOf(error)
-    cli.stderr.write(toLines([`WARNING: the state of ${toContainerName(replica)} may be out of date: ${reason}`]))
-    return undefined
+    cli.stderr.write(toLines([`WARNING: the state of ${toContainerName(replica)} is unknown: ${reason}`]))
+    return { ...replica, isUnreachable: true }
   }
 }
 
