@@ -15,10 +15,12 @@ const FIXES: Readonly<Record<string, string>> = {
 
 export function findReleaseProblems({ releases, routeConflicts, nowMs }: StatusFacts): readonly ProblemFinding[] {
   // A failed change of single services does not roll back, so the services have problems of their own.
+  // A failed `compose build` was not meant to change anything.
   const failed = releases.filter(
     ({ state, origin, cancelled, meta }) =>
       (state === ReleaseState.FAILED || (state === ReleaseState.REVERTING && !cancelled)) &&
       origin !== ReleaseOrigin.SERVICES &&
+      origin !== ReleaseOrigin.BUILD &&
       nowMs - (meta?.updatedAtMs ?? 0) < REPORT_FOR_MS,
   )
   return [...failed.map(toFailedRelease), ...routeConflicts.flatMap(toConflicts)]

@@ -93,10 +93,21 @@ export function specLeftBy(
 export function addRelease(view: WriteView, release: Release, content: ReleaseContent): void {
   const earlier = listReleases(view, release.stack)
   const good = earlier.find(isVerified)
-  const others = earlier.filter((each) => each !== good)
+  // Otherwise a user who builds before each deployment would have half as many releases to roll back to.
+  const superseded = earlier.filter((each, index) => isSupersededBuild(view, each, earlier.slice(0, index)))
+  const others = [...earlier.filter((each) => each !== good && !superseded.includes(each)), ...superseded]
   for (const old of others.slice(KEPT_RELEASES - (good ? 2 : 1))) removeRelease(view, old)
   view.create('release', release)
   view.create('releaseContent', { ...content, id: release.id })
+}
+
+/** Returns true for a release that has only built images, if newer releases have taken or replaced all of them. */
+function isSupersededBuild(view: ReadView, release: Release, newer: readonly Release[]): boolean {
+  if (release.origin !== ReleaseOrigin.BUILD) return false
+  const listImageNames = ({ id }: Release): readonly string[] =>
+    view.get('releaseImages', id)?.builds.flatMap(({ name, image }) => (image === '' ? [] : name)) ?? []
+  const ofNewer = newer.filter(({ state }) => state === ReleaseState.COMPLETE).flatMap(listImageNames)
+  return listImageNames(release).every((name) => ofNewer.includes(name))
 }
 
 export function removeRelease(view: WriteView, { id }: Release): void {

@@ -1,5 +1,5 @@
 /** Asks for consent to a deployment that looks like a mistake. An ordinary deployment must raise no question. */
-import { ReleaseOrigin, ReleaseState, type Service } from '../../../../../proto/gen/objects.ts'
+import { ReleaseOrigin, ReleaseState, type Release, type Service } from '../../../../../proto/gen/objects.ts'
 import type { OpenPorts, DesiredStack } from '../../../../../proto/gen/releases.ts'
 import { nameOf } from '../../../../shared/access/index.ts'
 import type { ReleaseProject } from '../../../../shared/api-types/releases.ts'
@@ -7,8 +7,10 @@ import { hostsOf, listNewRoutedPorts, parseRoutes } from '../../../../shared/htt
 import { isOtherProject } from '../../../../shared/releases/projects.ts'
 import { isPreview } from '../../../previews.ts'
 import { listServices } from '../../../stack-index.ts'
+import type { ReadView } from '../../../store/index.ts'
 import type { Draft } from './draft.ts'
-import { contentOf, listReleases } from '../model/records.ts'
+import { contentOf, isWrite, listReleases } from '../model/records.ts'
+import { readRecord } from '../model/variable-record.ts'
 
 /**
  * Adds a question for each likely mistake. Call this after the new services are written to the draft.
@@ -37,16 +39,24 @@ export function askAboutMistakes(
  */
 function askAboutFirstDeployment(draft: Draft): void {
   const { view, stack } = draft.writer
-  // Recorded releases may have displaced the last deployment from the history, but they carry its variables.
-  const wasDeployed = listReleases(view, stack).some(
-    (release) => release.origin === ReleaseOrigin.DEPLOY || contentOf(view, release).variablesJson !== undefined,
-  )
-  const changed = draft.changes.filter(
-    ({ Kind, Fields = [] }) => ['service', 'job'].includes(Kind) && Fields.length > 0,
-  )
-  if (wasDeployed || changed.length === 0) return
+  const changed = draft.changes
+    .filter(({ Kind, Fields = [] }) => ['service', 'job'].includes(Kind) && Fields.length > 0)
+    .filter(({ Name }) => !wasDeployed(view, stack, Name))
+  if (changed.length === 0) return
   const services = changed.map(({ Name, Fields = [] }) => ({ name: Name, fields: Fields.map(({ Field }) => Field) }))
   draft.report({ kind: 'first-deployment', stack, services })
+}
+
+/** Returns whether a release has deployed the whole stack from its files, or at least this service. */
+function wasDeployed(view: ReadView, stack: string, service: string): boolean {
+  const releases = listReleases(view, stack)
+  const covers = ({ origin, selection, steps }: Release): boolean =>
+    selection ? steps.some((step) => isWrite(step) && step.name === service) : origin === ReleaseOrigin.DEPLOY
+  if (releases.some(covers)) return true
+  // Other releases may have displaced the last deployment from the history, but they carry its variables.
+  const records = releases.flatMap((release) => readRecord(contentOf(view, release)) ?? [])
+  const groups = records.flatMap((record) => [record, ...(record.earlier ?? [])])
+  return groups.some(({ Services }) => Services.some(({ Name }) => Name === service))
 }
 
 function askAboutDirectory(draft: Draft, project: ReleaseProject): void {

@@ -50,7 +50,10 @@ function checkSpecSizes(writer: Writer, { services }: DesiredStack): void {
   }
 }
 
-function checkServiceNames({ services }: DesiredStack): void {
+function checkServiceNames({ services, builds, onlyBuilds }: DesiredStack): void {
+  // Such a release writes no service, so nothing else checks the names that it stores.
+  if (onlyBuilds && builds.some(({ service }) => !/^[\w-]{1,63}$/.test(service)))
+    throw badRelease('the name of a service may have up to 63 letters, digits, "-" and "_"')
   const names = services.map(({ spec }) => nameOf({ spec }))
   const repeated = names.find((name, index) => names.indexOf(name) !== index)
   if (repeated !== undefined) throw badRelease(`the release has two services with the name ${repeated}`)

@@ -172,3 +172,19 @@ test('without a build, a release takes the image that was built, deployed or rol
   assert.equal((await scene.deploy(toRollback(0))).RollbackTo, 2)
   assert.deepEqual((await scene.plan(noBuild)).Changes, [])
 })
+
+test('builds do not displace the releases to which a stack can roll back', async () => {
+  const scene = await ReleaseScene.start()
+  for (const context of ['one', 'two']) await deploy(scene, ADMIN, project({}, withContext(context)))
+  for (let edit = 0; edit < 9; edit++)
+    await deploy(scene, ADMIN, project({}, { ...ONLY_BUILD, ...withContext(`edit ${edit}`) }))
+  assert.equal((await scene.history()).length, 10)
+  assert.equal((await scene.deploy(toRollback(0))).RollbackTo, 1)
+})
+
+test('a deployer builds only for its own stacks', async () => {
+  const scene = await withDeployer()
+  assert.equal((await deploy(scene, DEPLOYER, project({}, ONLY_BUILD))).uploaderId, 'u1')
+  scene.caller = DEPLOYER
+  await assert.rejects(scene.begin({ ...project({}, ONLY_BUILD), stack: 'bank' }), { code: 'not-granted' })
+})

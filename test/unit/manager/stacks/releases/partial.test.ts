@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { ReleaseRequest } from '../../../../../proto/gen/releases.ts'
+import { forgetStack } from '../../../../../src/manager/stacks/releases/running/ending.ts'
 import { readDependencies } from '../../../../../src/manager/stacks/stops/selection.ts'
 import { toRequest, toRollback, type StackSketch } from '../../../../sim/release-scene.ts'
 import { apply, convert, deploy, envOf, toDeployment } from '../../../shared/access/projects.ts'
@@ -110,4 +111,24 @@ test('applying variables does not claim success while the images of two services
   await team.setVariables('admin', { TAG: '3' })
   await apply(team)
   assert.equal(team.scene.imageOf('shop_worker'), 'app:3')
+})
+
+test("applying variables does not give a service another service's version of a config", async () => {
+  const team = await Team.start()
+  const services = { web: { configs: ['page'] }, worker: { configs: ['page'] } }
+  await team.setVariables('admin', { KEY: 'first' })
+  await deploy(team, { services, configs: { page: { content: 'v1 $KEY' } } })
+  await deploy(team, { services, configs: { page: { content: 'v2 $KEY' } }, only: ['web'] })
+  await team.setVariables('admin', { KEY: 'second' })
+  await assert.rejects(apply(team), /different versions of the config shop_page/)
+})
+
+test('a partial release does not answer the question about "docker stack deploy" for the other services', async () => {
+  const team = await Team.start()
+  await deploy(team, { services: { web: {}, worker: {} } })
+  await team.scene.write((view) => forgetStack(view, 'shop'))
+  const services = { web: { user: 'www' }, worker: { user: 'www' } }
+  for (const name of ['web', 'worker'])
+    await team.scene.deploy(await team.scene.accept(toDeployment(team, { services, only: [name] }), 'first-deployment'))
+  await deploy(team, { services: { web: {}, worker: {} } })
 })

@@ -2,6 +2,7 @@
 import { SecretSpec, type FileReference, type ServiceSpec } from '../../../../../../proto/gen/objects.ts'
 import type { DesiredStack } from '../../../../../../proto/gen/releases.ts'
 import { nameOf } from '../../../../../shared/access/index.ts'
+import { failedPrecondition } from '../../../../../shared/base/errors.ts'
 import type { Draft } from '../draft.ts'
 import { baseNameOf, FILE_KINDS, findCurrentVersion, referencesOf, type PayloadKind } from '../files.ts'
 import { stackOfSpec } from '../../model/records.ts'
@@ -20,7 +21,7 @@ export const NO_PAYLOADS: NewPayloads = new Map()
 
 /**
  * Returns the new content of the stack's own secrets and configs in these specs. Omits unchanged files.
- * @throws invalid-argument `compose-file`, `release-too-large`
+ * @throws invalid-argument `compose-file`, `release-too-large`; failed-precondition `needs-deployment`
  */
 export function planPayloads(
   { writer: { view, stack } }: Draft,
@@ -43,7 +44,18 @@ export function planPayloads(
       payloads.set(id, { kind, spec })
     }
   }
+  requireOneVersionEach(stack, payloads)
   return payloads
+}
+
+/** After a partial release, two services may have different templates of one file. A release makes only one version. */
+function requireOneVersionEach(stack: string, payloads: NewPayloads): void {
+  for (const [file, versions] of Map.groupBy(payloads.values(), (each) => `${each.kind} ${nameOf(each)}`)) {
+    const contents = new Set(versions.map(({ spec }) => spec.data.toString()))
+    if (contents.size === 1) continue
+    const problem = `services that were deployed separately need different versions of the ${file}`
+    throw failedPrecondition('needs-deployment', `${problem}; run "essaim stack deploy ${stack}"`)
+  }
 }
 
 /**
