@@ -9,7 +9,7 @@ import { findNeededOverride, type NeededOverride } from '../../shared/compose/ov
 import { listMountedDirectories } from '../../shared/compose/project-mounts.ts'
 import { toRelease, withContexts, type ProjectRelease, type ReleaseInput } from '../../shared/compose/release.ts'
 import { toRunningStack } from '../../shared/compose/running.ts'
-import { enableServices, selectServices, type Selection } from '../../shared/compose/selection.ts'
+import { enableServices, selectServices, type ServiceSelection } from '../../shared/compose/selection.ts'
 import { needsPartialReleases, requirePartialReleases } from '../../shared/releases/partial.ts'
 import { toDelegation } from '../../shared/compose/stored-values.ts'
 import { toApplication } from '../../shared/compose/variables/settings.ts'
@@ -38,7 +38,7 @@ export interface LocalProject {
 }
 
 /** The part of a project that a command of `essaim compose` deploys, and the changes that its flags make. */
-export interface ProjectScope extends Selection {
+export interface ProjectScope extends ServiceSelection {
   /** Changes the project before it is converted. */
   readonly edit?: (file: ComposeFile) => ComposeFile
   /** Changes the release of the selected services, before their files are read. */

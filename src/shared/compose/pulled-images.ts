@@ -7,9 +7,9 @@ import { hostPath } from './mounts.ts'
 import { withoutDots } from './names.ts'
 import { selectEnabled } from './profiles.ts'
 import type { ComposeService } from './schema.ts'
-import { enableServices, listWithDependencies, type Selection } from './selection.ts'
+import { enableServices, listWithDependencies, type ServiceSelection } from './selection.ts'
 
-export interface PullSelection extends Selection {
+export interface PullSelection extends ServiceSelection {
   readonly stack: string
   /** Replaces the `pull_policy` of all services. */
   readonly policy: string | undefined
@@ -52,7 +52,7 @@ export function listImagesToPull(loaded: ComposeFile, options: PullSelection): P
   return { images: [...images.values()], skipped }
 }
 
-function listSelected(file: ComposeFile, { services, withDependencies }: Selection) {
+function listSelected(file: ComposeFile, { services, withDependencies }: ServiceSelection) {
   const named = withDependencies ? listWithDependencies(file, services) : new Set(services.map(withoutDots))
   return [...selectEnabled(file.project, file.environment)].filter(([name]) => named.size === 0 || named.has(name))
 }

@@ -13,7 +13,7 @@ import type { ComposeService } from './schema.ts'
 import { PATCH_KEY } from './spec-patch.ts'
 import { containerOf } from './specs.ts'
 
-export interface Selection {
+export interface ServiceSelection {
   /** As the Compose file names them. Empty for all services whose profiles are enabled. */
   readonly services: readonly string[]
   readonly withDependencies: boolean
@@ -63,7 +63,7 @@ export function enableServices(file: ComposeFile, names: readonly string[]): Com
 export function listSelected(
   file: ComposeFile,
   stack: string,
-  { services, withDependencies }: Selection,
+  { services, withDependencies }: ServiceSelection,
 ): ReadonlySet<string> {
   const wanted = withDependencies ? listWithDependencies(file, services) : new Set(services.map(withoutDots))
   const enabled = [...selectEnabled(file.project, file.environment).keys()]
@@ -81,7 +81,7 @@ export function selectServices(
   release: ProjectRelease,
   file: ComposeFile,
   stack: string,
-  selection: Selection,
+  selection: ServiceSelection,
 ): ProjectRelease {
   const all = [...file.project.services.keys()].map((key) => toClusterName(file, stack, key))
   const enabled = new Set(release.request.Services.map(nameOf))
