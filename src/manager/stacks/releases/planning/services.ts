@@ -243,18 +243,25 @@ function toOutcome(draft: Draft, entry: DesiredService, current: Service | undef
     const startsTasks = !isScheduled(service)
     return { entry, current, differs: true, replacesTasks: startsTasks, startsTasks, change: about }
   }
-  const Fields = listFieldChanges(view, current.spec, entry.spec, listSecretValues(view, stack)).map((field) =>
-    isPlaceholder(field.After ?? '') ? { ...field, After: '(a new build)' } : field,
-  )
+  // The counter means nothing to users, so `describeReason` stands for it.
+  const Fields = listFieldChanges(view, current.spec, entry.spec, listSecretValues(view, stack))
+    .filter(({ Field }) => Field !== 'ForceUpdate')
+    .map((field) => (isPlaceholder(field.After ?? '') ? { ...field, After: '(a new build)' } : field))
   if (entry.wasDatabase) draft.report(...listIgnoredPasswords(entry.name, Fields))
   const { Effect, ...impact } = findImpact(view, current, service)
   const hasNewLogin = containerOf(current.spec)?.registryAuth !== containerOf(entry.spec)?.registryAuth
   const isSame = isSameService(current.spec, entry.spec)
   const starts = impact.startsTasks || entry.endsStop === true
   const isShown = Kind === 'job' || starts || (!isSame && Fields.length > 0)
-  const reason = entry.followsRestart === true ? ', as "restart: true" in its depends_on asks' : ''
-  const change = isShown ? { ...about, Effect: Effect + reason, Fields } : undefined
+  const change = isShown ? { ...about, Effect: Effect + describeReason(entry), Fields } : undefined
   return { entry, current, differs: !isSame || hasNewLogin || starts, ...impact, change }
+}
+
+/** Says why tasks are replaced, if that does not follow from the changed fields. */
+function describeReason({ wasDown, isRecreated, followsRestart }: ReleaseService): string {
+  if (wasDown === true) return ', because it was down'
+  if (isRecreated === true) return ', as the command asks'
+  return followsRestart === true ? ', as "restart: true" in its depends_on asks' : ''
 }
 
 const UNCHANGED = { differs: false, replacesTasks: false, startsTasks: false, change: undefined }

@@ -19,7 +19,9 @@ test('the next release gives new containers only to the services that are down',
   const before = new Set(scene.running().map(({ taskId }) => taskId))
   await down(scene, 'db', 'web')
   assert.deepEqual(scene.listRunning(), ['shop_worker app:1'])
-  assert.equal((await scene.deploy(toUp(shop('app:1')))).State, 'complete')
+  const { State, Changes } = await scene.deploy(toUp(shop('app:1')))
+  const { Effect, Fields } = Changes.find(({ Name }) => Name === 'shop_web')!
+  assert.deepEqual([State, Effect, Fields], ['complete', 'replaces its tasks, because it was down', []])
   assert.deepEqual(scene.listRunning(), OLD)
   const kept = scene.running().filter(({ taskId }) => before.has(taskId))
   assert.deepEqual(
