@@ -16,6 +16,7 @@ export type AppImage =
   | 'postgres-next'
   | 'mariadb'
   | 'wordpress'
+  | 'wordpress-next'
   | 'django'
   | 'nginx'
   | 'php'

@@ -1,14 +1,13 @@
 /** A host that both sides reach. It has the registry, and counts the runs of one-shot services. */
 import { execFileSync } from 'node:child_process'
-import { createHash } from 'node:crypto'
-import { mkdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
-import { dirname, join } from 'node:path'
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
 import { gzipSync } from 'node:zlib'
-import { stringify } from 'yaml'
 import type { Host } from '../../../deploy/hosts/index.ts'
 import { MEDIA } from '../../../src/runtime/image/manifest.ts'
 import { machinePlatform } from '../../../src/runtime/image/platform.ts'
 import { eventually } from '../cluster.ts'
+import { FileRegistry, sha256 } from '../file-registry.ts'
 import { rawTar, type RawMember } from '../raw-tar.ts'
 import { LAYER_PATH, STORAGE_PATHS } from './generate.ts'
 
@@ -19,8 +18,6 @@ export const REPOSITORY = 'application'
 const COUNTER = `${PREFIX}.${INTERNET_OCTET}:9000`
 
 const PROGRAMS = 'sh httpd wget cat echo sleep head find id kill rm sync grep'.split(' ')
-
-const sha256 = (content: Buffer): string => createHash('sha256').update(content).digest('hex')
 
 /** The address that a one-shot service requests each time it runs. */
 export const toRunUrl = (key: string): string => `http://${COUNTER}/?${key}`
@@ -33,28 +30,25 @@ export interface ImageSettings {
 
 export class Internet {
   readonly #host: Host
+  readonly #registry: FileRegistry
   readonly #tar = createLayer()
   readonly #layer = gzipSync(this.#tar)
 
   constructor(host: Host) {
     this.#host = host
+    this.#registry = new FileRegistry(host)
   }
 
   async start(): Promise<void> {
     const { stateDir } = this.#host
-    const settings = join(stateDir, 'registry.yml')
-    const log = { level: 'error', accesslog: { disabled: true } }
-    const storage = { filesystem: { rootdirectory: stateDir } }
-    writeFileSync(settings, stringify({ version: '0.1', log, storage, http: { addr: REGISTRY } }))
-    this.#host.spawn(['docker-registry', 'serve', settings], { logFile: join(stateDir, 'registry.log') })
+    await this.#registry.start(REGISTRY)
     const site = join(stateDir, 'counter')
     mkdirSync(join(site, 'cgi-bin'), { recursive: true })
     const counter = `#!/bin/sh\necho "$QUERY_STRING" >>${stateDir}/runs\nprintf 'Content-Type: text/plain\\r\\n\\r\\n'`
     writeFileSync(join(site, 'cgi-bin/index.cgi'), counter, { mode: 0o755 })
     writeFileSync(join(stateDir, 'runs'), '')
     this.#host.spawn(['busybox', 'httpd', '-f', '-p', COUNTER, '-h', site])
-    for (const address of [REGISTRY, COUNTER])
-      await eventually(address, () => this.#host.run(['curl', '--silent', '--head', address]))
+    await eventually(COUNTER, () => this.#host.run(['curl', '--silent', '--head', COUNTER]))
   }
 
   countRuns(key: string): number {
@@ -62,7 +56,6 @@ export class Internet {
     return runs.filter((each) => each === key).length
   }
 
-  /** Writes the registry's files, which costs far less CPU time than a client's push. */
   push(reference: string, { version, user, volumes }: ImageSettings): void {
     const image = {
       ...machinePlatform(process.arch),
@@ -74,27 +67,9 @@ export class Internet {
         Volumes: Object.fromEntries(volumes.map((path) => [path, {}])),
       },
     }
-    const config = this.#addBlob(MEDIA.ociConfig, Buffer.from(JSON.stringify(image)), '_layers')
-    const layers = [this.#addBlob(`${MEDIA.ociLayer}+gzip`, this.#layer, '_layers')]
-    const manifest = { schemaVersion: 2, mediaType: MEDIA.ociManifest, config, layers }
-    const { digest } = this.#addBlob(MEDIA.ociManifest, Buffer.from(JSON.stringify(manifest)), '_manifests/revisions')
-    this.#store(`repositories/${REPOSITORY}/_manifests/tags/${reference.split(':').at(-1)}/current/link`, digest)
-  }
-
-  #addBlob(mediaType: string, content: Buffer, links: string) {
-    const hash = sha256(content)
-    const digest = `sha256:${hash}`
-    this.#store(`blobs/sha256/${hash.slice(0, 2)}/${hash}/data`, content)
-    this.#store(`repositories/${REPOSITORY}/${links}/sha256/${hash}/link`, digest)
-    return { mediaType, digest, size: content.length }
-  }
-
-  #store(name: string, content: string | Buffer): void {
-    const path = join(this.#host.stateDir, 'docker/registry/v2', name)
-    mkdirSync(dirname(path), { recursive: true })
-    // The registry may be reading the file.
-    writeFileSync(`${path}.new`, content)
-    renameSync(`${path}.new`, path)
+    const tag = reference.slice(reference.lastIndexOf(':') + 1)
+    const layer = { mediaType: `${MEDIA.ociLayer}+gzip`, content: this.#layer }
+    this.#registry.push(REPOSITORY, tag, Buffer.from(JSON.stringify(image)), [layer])
   }
 }
 

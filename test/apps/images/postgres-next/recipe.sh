@@ -5,18 +5,7 @@ config='"Entrypoint": ["docker-entrypoint.sh"], "Cmd": ["postgres"], "StopSignal
   "Env": ['${PATH_VARIABLE%\"}':/usr/lib/postgresql/17/bin", "LANG=C.UTF-8", "PG_MAJOR=17", "PGDATA=/var/lib/postgresql/17/docker"],
   "ExposedPorts": { "5432/tcp": {} }, "Volumes": { "/var/lib/postgresql": {} }'
 
-unpack_from_debian_13() (
-  root=$PWD
-  work=$work/debian-13
-  mkdir -p "$work/lists/partial"
-  cd "$work"
-  echo 'deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] http://deb.debian.org/debian trixie main' >sources.list
-  debian apt-get update
-  debian apt-get download $(with_libraries "$@")
-  for deb in *.deb; do
-    dpkg-deb --fsys-tarfile "$deb" | tar -x -C "$root" --exclude=./usr/share/{doc,man,info,locale,lintian} --exclude=gconv
-  done
-)
+source "$here/debian-13.sh"
 
 prepare() {
   unpack_from_debian_13 postgresql-17 postgresql-client-17
