@@ -1,4 +1,4 @@
-# The project of the quick start. In this directory, `essaim stack deploy hello` builds it and deploys it.
+# The project of the quick start. In this directory, `essaim compose up -d` builds it and deploys it.
 services:
   web:
     build: .
