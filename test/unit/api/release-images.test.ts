@@ -137,6 +137,18 @@ test('services that run different versions of a tag keep them until a pull', asy
   assert.equal(await shop.choose({ ...file, cron: app }), '2 2 2')
 })
 
+test('a half-updated stack that is removed does not return to the version before its pulls', async () => {
+  const shop = await startWith({ app, web: app })
+  await shop.pull('app')
+  await shop.deploy({ web: app })
+  await shop.scene.remove('shop_app')
+  await shop.pull('tool')
+  shop.newest = 3
+  await shop.pull('app')
+  await shop.scene.remove('shop_web')
+  assert.equal(await shop.choose({ app, web: app }), '3 3')
+})
+
 test('a rollback discards pulls, also for jobs, which it does not change', async () => {
   const file = { web: app, migrate: { ...app, replicas: 'job' }, tool } as const
   const shop = await startWith(file)

@@ -27,14 +27,16 @@ export interface HeldVersion extends TagVersion {
 
 /** Everything that the store knows about one tag of a stack. */
 interface TagState {
-  /** The versions of the services that keep running. If there are none, those of the last release that had some. */
+  /** The versions of the services that keep running. */
   readonly servers: readonly HeldVersion[]
+  /** Those in the last complete release that had any. They apply after a removal, which leaves the volumes. */
+  readonly released: readonly HeldVersion[]
   /** A rollback leaves jobs as they are, so their versions count only if there is no other. */
   readonly jobs: readonly HeldVersion[]
   readonly record: TagRecord | undefined
 }
 
-const UNKNOWN_TAG: TagState = { servers: [], jobs: [], record: undefined }
+const UNKNOWN_TAG: TagState = { servers: [], released: [], jobs: [], record: undefined }
 
 const digestOf = (version: TagVersion | undefined): string => digestIn(version?.reference ?? '')
 const tagOf = (version: TagVersion | undefined): string => tagIn(version?.reference ?? '')
@@ -62,29 +64,27 @@ function groupByTag(services: readonly Pick<Service, 'spec' | 'data'>[]): Map<st
 
 const compareNames = (a: Pick<Service, 'spec'>, b: Pick<Service, 'spec'>): number => (nameOf(a) < nameOf(b) ? -1 : 1)
 
-const listRunningVersions = (view: ReadView, stack: string): Map<string, HeldVersion[]> =>
-  groupByTag(listServices(view, stack).filter((service) => !isOneShot(service)))
-
 const listCompleteReleases = (view: ReadView, stack: string) =>
   listReleases(view, stack).filter(({ state }) => state === ReleaseState.COMPLETE)
 
 function readStates(view: ReadView, stack: string): ReadonlyMap<string, TagState> {
   const oneShots = listServices(view, stack).filter(isOneShot)
   const oneShotNames = new Set(oneShots.map(nameOf))
-  const servers = listRunningVersions(view, stack)
-  // The volumes of a removed service still exist, so it must get its version back.
+  const released = new Map<string, readonly HeldVersion[]>()
   for (const release of listCompleteReleases(view, stack)) {
     const entries = contentOf(view, release).services.filter(
       ({ name, spec, preStartOf }) => preStartOf === '' && !runsOnce(spec) && !oneShotNames.has(name),
     )
-    for (const [tag, held] of groupByTag(entries)) if (!servers.has(tag)) servers.set(tag, held)
+    for (const [tag, held] of groupByTag(entries)) if (!released.has(tag)) released.set(tag, held)
   }
 
+  const servers = groupByTag(listServices(view, stack).filter((service) => !isOneShot(service)))
   const jobs = groupByTag(oneShots)
   const records = new Map(listRecords(view, stack).map((record) => [tagOf(record.version), record]))
-  const tags = new Set([...servers.keys(), ...jobs.keys(), ...records.keys()])
+  const tags = new Set([...servers.keys(), ...released.keys(), ...jobs.keys(), ...records.keys()])
   const toState = (tag: string): TagState => ({
     servers: servers.get(tag) ?? [],
+    released: released.get(tag) ?? [],
     jobs: jobs.get(tag) ?? [],
     record: records.get(tag),
   })
@@ -95,8 +95,9 @@ const isReplaced = (held: HeldVersion, record: TagRecord | undefined): boolean =
   record?.replacedDigests.includes(digestOf(held)) === true
 
 /** A pull replaces only the digests that it has seen. So it never undoes a later update, whoever has made that. */
-function chooseVersion({ servers, jobs, record }: TagState): StackVersion {
-  const current = servers.filter((held) => !isReplaced(held, record))
+function chooseVersion({ servers, released, jobs, record }: TagState): StackVersion {
+  const holders = servers.length > 0 ? servers : released
+  const current = holders.filter((held) => !isReplaced(held, record))
   const chosen = current[0] ?? record?.version ?? jobs[0]
   const deviating = current.filter((held) => digestOf(held) !== digestOf(chosen))
   return {
@@ -119,19 +120,20 @@ export function recordVersions(view: WriteView, stack: string, found: readonly F
   const renewed = [...byTag].map(([tag, each]) => toRecord(states.get(tag) ?? UNKNOWN_TAG, each, lastRelease))
   const others = listRecords(view, stack).filter(({ version }) => !byTag.has(tagOf(version)))
 
-  // A record is redundant once services run its tag, and none of them waits for its version.
-  const running = listRunningVersions(view, stack)
-  const isNeeded = (record: TagRecord): boolean =>
-    running.get(tagOf(record.version))?.some((held) => isReplaced(held, record)) ?? true
+  // A record is redundant once services run its tag, and it replaces no version that the stack could still get.
+  const isNeeded = (record: TagRecord): boolean => {
+    const { servers, released } = states.get(tagOf(record.version)) ?? UNKNOWN_TAG
+    return servers.length === 0 || [...servers, ...released].some((held) => isReplaced(held, record))
+  }
   writeRecords(view, stack, [...others, ...renewed].filter(isNeeded).slice(-MAX_RECORDS))
 }
 
 function toRecord(state: TagState, { version, isPull }: FoundVersion, lastRelease: number): TagRecord {
-  const { servers, record } = state
+  const { servers, released, record } = state
   const known = chooseVersion(state).version
   if (known === undefined) return { version, replacedDigests: [], previous: undefined, afterRelease: lastRelease }
 
-  const seen = new Set([known, ...servers].map(digestOf))
+  const seen = new Set([known, ...servers, ...released].map(digestOf))
   const replacedDigests = [...seen].filter((digest) => digest !== digestOf(version))
   if (!isPull || replacedDigests.length === 0)
     return record ?? { version: known, replacedDigests: [], previous: undefined, afterRelease: lastRelease }
