@@ -3877,6 +3877,9 @@ components:
         NeverRestarts:
           description: 'Its file says `restart: "no"`, which `Spec` does not show.'
           type: boolean
+        ContainerName:
+          description: Its `container_name`, unless a deployer has chosen one that could belong to another stack.
+          type: string
         DependsOn:
           type: array
           items:

@@ -5,6 +5,7 @@ import type { Mount, ReleaseService, Service, ServiceSpec, Volume } from '../../
 import type { ExportedService, StackExport } from '../../shared/api-types/stack-export.ts'
 import { failedPrecondition, notFound } from '../../shared/base/errors.ts'
 import { ownerOf, stackOf } from '../../shared/base/stack-labels.ts'
+import { findPublicContainerName } from '../../shared/service-spec/compose-names.ts'
 import { SERVICE } from '../../shared/service-spec/service.ts'
 import { withReplicaHostname } from '../identity/index.ts'
 import { containerOf, isJobMode } from '../service-state.ts'
@@ -87,11 +88,13 @@ function describeService(
     return first ? [[mount.target, first.id] as const] : []
   })
   const task = withReplicaHostname(view, service, view.get('volume', firstVolumes[0]?.[1] ?? ''))
+  const ContainerName = findPublicContainerName(spec)
   return {
     Name: nameOf(service),
     Spec: spec ? (SERVICE.write({ ...spec, task }) as Record<string, unknown>) : {},
     IsServer: !isJobMode(spec) && !isSetup(service) && !isOff,
     ...(spec?.composeKeys?.neverRestarts === true && { NeverRestarts: true }),
+    ...(ContainerName !== undefined && { ContainerName }),
     DependsOn: (inRelease?.dependsOn ?? []).map(({ service: Service, condition, optional, restart }) => ({
       Service,
       Healthy: condition === DependencyCondition.HEALTHY && !optional,

@@ -181,6 +181,7 @@ function toService({ keys, source }: Member, members: readonly Member[], { image
   })
   return given({
     ...rest,
+    container_name: source.ContainerName,
     ...(tag !== undefined && { image: tag, pull_policy: 'never' }),
     // Traefik reads the labels of containers.
     labels: compact({ ...keys.labels, ...Object.fromEntries(routingOf(labels)) }),

@@ -10,6 +10,8 @@ export const ExportedService = z.object({
   IsServer: FLAG,
   /** Its file says `restart: "no"`, which `Spec` does not show. */
   NeverRestarts: z.optional(FLAG),
+  /** Its `container_name`, unless a deployer has chosen one that could belong to another stack. */
+  ContainerName: z.optional(TEXT),
   /** From the running release. `Healthy` is true if it has waited for the other service's health check. */
   DependsOn: z.array(z.object({ Service: TEXT, Healthy: FLAG, Restart: z.optional(FLAG) })),
   /** The ids of the volumes of its first replica, by the targets of their mounts. */

@@ -143,3 +143,8 @@ test('a part of a directory is mounted as a subpath, which no link can redirect'
   const read = execFileSync(COMPOSE, ['--project-directory', '/out', '--file', '-', 'config'], { input }).toString()
   assert.match(read, /subpath: mail[^]*device: \/out\/data\n/)
 })
+
+test('a service keeps its container_name, which scripts use', () => {
+  const { services } = convert({ Services: [createService('db', {}, { ContainerName: 'postgres' })] })
+  assert.equal(services['db']!['container_name'], 'postgres')
+})
