@@ -15,7 +15,7 @@ import { splitLines } from '../service/logs.ts'
 import { demultiplex } from '../streams.ts'
 import { parseInstant } from '../values.ts'
 import { findServices, openProject, toServiceName, type OpenedProject } from './project.ts'
-import { INDEX, listReplicas, selectIndex, toContainerName, type Replica } from './replicas.ts'
+import { INDEX, listReplicas, selectIndex, toContainerName, type ComposeReplica } from './replicas.ts'
 
 const COLOURS = ['cyan', 'yellow', 'green', 'magenta', 'blue'] as const
 const LINE_FEED = 0x0a
@@ -86,14 +86,14 @@ function parseWindow(options: OptionValues, nowMs: number): LogWindow {
 class LogPrinter {
   readonly #cli: Cli
   readonly #stack: string
-  readonly #replicas: readonly Replica[]
+  readonly #replicas: readonly ComposeReplica[]
   readonly #options: OptionValues
   /** The names before the lines. Their positions choose their colours. */
   readonly #names: string[]
   /** By task id: the time of the newest line that was read from its container. */
   readonly #printedUntil = new Map<string, string>()
 
-  constructor(cli: Cli, stack: string, replicas: readonly Replica[], options: OptionValues) {
+  constructor(cli: Cli, stack: string, replicas: readonly ComposeReplica[], options: OptionValues) {
     this.#cli = cli
     this.#stack = stack
     this.#replicas = replicas
@@ -102,7 +102,7 @@ class LogPrinter {
   }
 
   /** Prints one container after another. Returns 1 if a log could not be read. */
-  async printContainers(replicas: readonly Replica[], window: LogWindow): Promise<number> {
+  async printContainers(replicas: readonly ComposeReplica[], window: LogWindow): Promise<number> {
     let status = 0
     for (const replica of replicas) {
       try {
@@ -128,7 +128,7 @@ class LogPrinter {
     return `${this.#formatName(name)}${this.#formatTime(Time)}${Text}\n`
   }
 
-  async #printContainer(replica: Replica, window: LogWindow): Promise<void> {
+  async #printContainer(replica: ComposeReplica, window: LogWindow): Promise<void> {
     const { task } = replica
     const response = await this.#cli.client().raw('GET', `/containers/${task.ID}/logs`, {
       query: { ...window, stdout: true, stderr: true, timestamps: true },
@@ -153,7 +153,7 @@ class LogPrinter {
     if (!stdout.write(stdout.isTTY ? toOutputText(stdout, data.toString()) : data)) await drained(stdout)
   }
 
-  #toName(replica: Replica): string {
+  #toName(replica: ComposeReplica): string {
     const name = toContainerName(replica)
     return name === replica.service.ComposeKeys?.ContainerName ? name : name.replace(`${this.#stack}-`, '')
   }

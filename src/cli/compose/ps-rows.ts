@@ -5,9 +5,9 @@ import { humanDuration } from '../../shared/base/units.ts'
 import { cutId, ellipsis, goTime, portsText } from '../output/container-rows.ts'
 import { labelFields } from '../output/labels.ts'
 import type { Fields } from '../output/listing.ts'
-import { toContainerName, toServiceKey, type Replica } from './replicas.ts'
+import { toContainerName, toServiceKey, type ComposeReplica } from './replicas.ts'
 
-export interface Row extends Replica {
+export interface PsRow extends ComposeReplica {
   /** Missing if there is none, if its node does not respond, or if the user is a viewer. */
   readonly container?: ContainerInspect
   /** Its last report says that it runs, but its node does not confirm that. */
@@ -18,14 +18,14 @@ export const PS_COLUMNS = '{{.Name}}\t{{.Image}}\t{{.Command}}\t{{.Service}}\t{{
 const MAX_COMMAND_LENGTH = 20
 
 /** Returns '' for a replica without a container. */
-export const containerIdOf = ({ task }: Replica): string => task.Status.ContainerStatus?.ContainerID ?? ''
-export const stateOf = ({ container, state, isUnreachable }: Row): string =>
+export const containerIdOf = ({ task }: ComposeReplica): string => task.Status.ContainerStatus?.ContainerID ?? ''
+export const stateOf = ({ container, state, isUnreachable }: PsRow): string =>
   isUnreachable ? 'unknown' : (container?.State.Status ?? state)
-const exitCodeOf = ({ container, task }: Row): number =>
+const exitCodeOf = ({ container, task }: PsRow): number =>
   (container?.State ?? task.Status.ContainerStatus)?.ExitCode ?? 0
-const mountsOf = ({ container }: Row): ContainerInspect['Mounts'] => container?.Mounts ?? []
+const mountsOf = ({ container }: PsRow): ContainerInspect['Mounts'] => container?.Mounts ?? []
 
-export function createFields(nowMs: number, noTrunc: boolean): Fields<Row> {
+export function createFields(nowMs: number, noTrunc: boolean): Fields<PsRow> {
   return {
     ID: ['CONTAINER ID', (row) => cutId(containerIdOf(row), noTrunc)],
     Name: ['NAME', toContainerName],
@@ -57,18 +57,18 @@ export function createFields(nowMs: number, noTrunc: boolean): Fields<Row> {
 
 const formatAge = (time: string, nowMs: number): string => humanDuration((nowMs - Date.parse(time)) / 1_000)
 
-function formatCommand({ container }: Row, noTrunc: boolean): string {
+function formatCommand({ container }: PsRow, noTrunc: boolean): string {
   const words = container ? [container.Path, ...container.Args] : []
   const command = words.map((word) => (word.includes(' ') ? `'${word}'` : word)).join(' ')
   return JSON.stringify(noTrunc ? command : ellipsis(command, MAX_COMMAND_LENGTH))
 }
 
-function findHealth(row: Row): string {
+function findHealth(row: PsRow): string {
   if (stateOf(row) !== 'running') return ''
   return row.container?.State.Health?.Status ?? (row.task.Status.Process?.Phase === 'unhealthy' ? 'unhealthy' : '')
 }
 
-function formatStatus(row: Row, nowMs: number): string {
+function formatStatus(row: PsRow, nowMs: number): string {
   const { Timestamp, Err } = row.task.Status
   const { StartedAt = Timestamp, FinishedAt = Timestamp } = row.container?.State ?? {}
   const uptime = `Up ${formatAge(StartedAt, nowMs)}`
@@ -91,7 +91,7 @@ function formatStatus(row: Row, nowMs: number): string {
 }
 
 /** Lists the ports that the cluster or the replica's node publishes, and the other ports that the image exposes. */
-function listPorts(row: Row): readonly Port[] {
+function listPorts(row: PsRow): readonly Port[] {
   if (stateOf(row) !== 'running') return []
   const ofCluster = (row.service.Endpoint?.Ports ?? []).filter(({ PublishMode }) => PublishMode !== 'host')
   const published = [...ofCluster, ...(row.task.Status.PortStatus?.Ports ?? [])].map((port) => ({

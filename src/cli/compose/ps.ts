@@ -8,8 +8,8 @@ import { toOutputText } from '../output/terminal-text.ts'
 import { LIST_FORMAT } from '../shared-options.ts'
 import { listServiceKeys } from './files.ts'
 import { findServices, openProject, type OpenedProject } from './project.ts'
-import { containerIdOf, createFields, PS_COLUMNS, stateOf, type Row } from './ps-rows.ts'
-import { listReplicas, MAX_CONCURRENT_CALLS, toContainerName, toServiceKey, type Replica } from './replicas.ts'
+import { containerIdOf, createFields, PS_COLUMNS, stateOf, type PsRow } from './ps-rows.ts'
+import { listReplicas, MAX_CONCURRENT_CALLS, toContainerName, toServiceKey, type ComposeReplica } from './replicas.ts'
 
 const ACTIVE_STATES = ['paused', 'restarting', 'running', 'unknown']
 const STATES = [...ACTIVE_STATES, 'created', 'dead', 'exited', 'removing']
@@ -59,7 +59,7 @@ async function listShownReplicas(
   project: OpenedProject,
   names: readonly string[],
   options: OptionValues,
-): Promise<readonly Replica[]> {
+): Promise<readonly ComposeReplica[]> {
   const declared = options['orphans'] === false ? listServiceKeys(project.source) : undefined
   const services = findServices(project, names).filter((service) => declared?.includes(toServiceKey(service)) ?? true)
   if (services.length === 0) return []
@@ -73,7 +73,7 @@ async function listShownReplicas(
   return present.sort((a, b) => toContainerName(a).localeCompare(toContainerName(b), 'en', { numeric: true }))
 }
 
-async function inspect(cli: Cli, replica: Replica): Promise<Row> {
+async function inspect(cli: Cli, replica: ComposeReplica): Promise<PsRow> {
   if (containerIdOf(replica) === '') return replica
   const signal = AbortSignal.any([cli.signal, AbortSignal.timeout(INSPECT_TIMEOUT_MS)])
   try {
@@ -90,7 +90,7 @@ async function inspect(cli: Cli, replica: Replica): Promise<Row> {
   }
 }
 
-function formatRows(rows: readonly Row[], options: OptionValues, nowMs: number): string {
+function formatRows(rows: readonly PsRow[], options: OptionValues, nowMs: number): string {
   if (options['quiet'] === true) return toLines(rows.map(containerIdOf).filter((id) => id !== ''))
   if (options['services'] === true) return toLines([...new Set(rows.map(({ service }) => toServiceKey(service)))])
   const fields = createFields(nowMs, options['trunc'] === false)

@@ -8,7 +8,7 @@ export const INDEX: OptionSpec = { flags: '--index <uint>', help: 'Number of the
 /** For commands that make a call for each replica. A manager serves no more calls of one user at a time. */
 export const MAX_CONCURRENT_CALLS = 8
 
-export interface Replica {
+export interface ComposeReplica {
   readonly service: ServiceObject
   /** The routes of containers accept its id, on any manager. */
   readonly task: TaskObject
@@ -32,7 +32,7 @@ export const isJob = ({ Spec }: ServiceObject): boolean =>
   (Spec.Mode?.ReplicatedJob ?? Spec.Mode?.GlobalJob) !== undefined
 
 /** Lists the replicas of these services, in the order of the services and then of their numbers. */
-export async function listReplicas(cli: Cli, services: readonly ServiceObject[]): Promise<readonly Replica[]> {
+export async function listReplicas(cli: Cli, services: readonly ServiceObject[]): Promise<readonly ComposeReplica[]> {
   if (services.length === 0) return []
   const filters = { service: services.map(({ ID }) => ID) }
   const tasks = await cli.client().call('GET /tasks', { query: { filters }, signal: cli.signal })
@@ -41,13 +41,13 @@ export async function listReplicas(cli: Cli, services: readonly ServiceObject[])
 }
 
 /** Applies the flag `INDEX`. As in Compose, 0 means that it is not set. */
-export function selectIndex(replicas: readonly Replica[], options: OptionValues): readonly Replica[] {
+export function selectIndex(replicas: readonly ComposeReplica[], options: OptionValues): readonly ComposeReplica[] {
   const wanted = Number(options['index'] ?? 0)
   return replicas.filter(({ index }) => wanted === 0 || index === wanted)
 }
 
 /** Chooses the task that stands for each slot. The replicas of a global service are numbered by node id. */
-export function toReplicas(service: ServiceObject, tasks: readonly TaskObject[]): readonly Replica[] {
+export function toReplicas(service: ServiceObject, tasks: readonly TaskObject[]): readonly ComposeReplica[] {
   const isGlobal = (service.Spec.Mode?.Global ?? service.Spec.Mode?.GlobalJob) !== undefined
   const candidates = tasks.filter(
     ({ DesiredState, Status }) => DesiredState !== 'remove' && !['shutdown', 'orphaned'].includes(Status.State),
@@ -72,7 +72,7 @@ function rank(task: TaskObject): number {
 
 const hasEnded = ({ Status }: TaskObject): boolean => ['complete', 'failed', 'rejected'].includes(Status.State)
 
-function toState(task: TaskObject): Replica['state'] {
+function toState(task: TaskObject): ComposeReplica['state'] {
   const { State, Process, ContainerStatus } = task.Status
   if (!ContainerStatus?.ContainerID) return 'created'
   if (State === 'running') return 'running'
@@ -81,7 +81,7 @@ function toState(task: TaskObject): Replica['state'] {
 }
 
 /** Returns the name that Compose would give the container. `docker exec` and its relatives accept it. */
-export function toContainerName({ service, index }: Replica): string {
+export function toContainerName({ service, index }: ComposeReplica): string {
   const numbered = `${stackOf(service.Spec.Labels)}-${toServiceKey(service)}-${index}`
   return index === 1 ? (service.ComposeKeys?.ContainerName ?? numbered) : numbered
 }

@@ -7,7 +7,7 @@ import { toLines } from '../output/releases.ts'
 import { NO_DEPS, parseSeconds, runStackAction, TIMEOUT, WAIT, type ActionOptions } from '../stack/stops.ts'
 import { describeUnappliedChanges } from './local-changes.ts'
 import { findServices, openProject, type OpenedProject } from './project.ts'
-import { listReplicas, MAX_CONCURRENT_CALLS, toContainerName, type Replica } from './replicas.ts'
+import { listReplicas, MAX_CONCURRENT_CALLS, toContainerName, type ComposeReplica } from './replicas.ts'
 
 export const stop: CommandSpec = {
   name: 'stop',
@@ -113,8 +113,8 @@ export async function runAction(
 }
 
 /** Prints the result for each replica, and returns whether all have got the signal. */
-async function sendSignal(cli: Cli, replicas: readonly Replica[], signal: string): Promise<boolean> {
-  const send = async (replica: Replica): Promise<boolean> => {
+async function sendSignal(cli: Cli, replicas: readonly ComposeReplica[], signal: string): Promise<boolean> {
+  const send = async (replica: ComposeReplica): Promise<boolean> => {
     const name = toContainerName(replica)
     try {
       await cli.client().json('POST', `/containers/${replica.task.ID}/kill`, { query: { signal }, signal: cli.signal })
