@@ -51,7 +51,7 @@ async function pull(
   // Without a login from the caller, the lookup uses that of this service.
   const users = services.filter(({ spec }) => findRunningVersion(Image, spec) !== undefined)
   const current = users[0] ?? services.find((each) => nameOf(each) === Service)
-  const lookup = await lookUp(pin, toLookupSpec(stack, Service, Image, RegistryAuth), current)
+  const lookup = await lookUp(pin, toLookupSpec(stack, Service, tagIn(Image), RegistryAuth), current)
   const { newest, failure } = lookup
   if (isLocal(lookup)) return { shown: { Image, State: 'local' } }
   if (newest === undefined)

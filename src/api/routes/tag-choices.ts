@@ -89,7 +89,7 @@ function chooseForTag(
   const chosen = uses.flatMap((use) => {
     const kept = findKeptVersion(use, ofStack, mode)
     const preferred = isPull ? (newest ?? kept) : (kept ?? newest)
-    // Another spelling of the same version would replace the service's tasks.
+    // An unchanged version keeps its spelling and platforms, so that the spec does not change.
     const version = isSameDigest(preferred, use.running) ? use.running : preferred
     return version ? { use, version } : []
   })
