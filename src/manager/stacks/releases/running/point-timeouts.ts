@@ -9,8 +9,6 @@ import type { Run } from '../run.ts'
 
 /** A release waits this long for the copies of its points, and as long again for their capture. */
 const COPY_TIMEOUTS_MS = { usual: 5_000, upgrade: 2 * 60_000, required: 10 * 60_000 }
-/** The period of a small volume's periodic points. A restore of such a point loses little. */
-const RECENT_MS = 5 * 60_000
 
 export interface PointTimeout {
   readonly kind: keyof typeof COPY_TIMEOUTS_MS
@@ -28,25 +26,13 @@ function classify(run: Run, planned: ReleasePoint): PointTimeout['kind'] {
   if (!contentOf(run.view, run.release).services.some(isUpgrade)) return 'usual'
   // The copy is done, so little time is left to save. The wait for other volumes may have used up the usual limit.
   if (planned.goal === PointGoal.TAKE) return 'upgrade'
-  if (hasTimedOutBefore(run, planned)) return 'usual'
-  // A rollback needs the points of all volumes. So if the release waits for one of them, it waits for the others too.
-  const possible = run.release.points.filter(
-    (each) => each.bestEffort && each.failure === '' && !hasTimedOutBefore(run, each),
-  )
-  return possible.every((each) => hasRecentPoint(run, each)) ? 'usual' : 'upgrade'
+  return hasTimedOutBefore(run, planned) ? 'usual' : 'upgrade'
 }
 
 /** Returns whether a service with data gets another pulled image, which often migrates as it starts. */
 function isUpgrade({ spec, before }: ReleaseService): boolean {
   if (spec === undefined || before === undefined || isClusterImage(imageOf(spec))) return false
   return digestIn(imageOf(spec)) !== digestIn(imageOf(before)) && hasData({ spec })
-}
-
-/** Returns false until the volume's node has reported its newest point. */
-function hasRecentPoint({ view, context }: Run, { volumeId, id }: ReleasePoint): boolean {
-  const order = view.get('volume', volumeId)?.pointOrder
-  const timeMs = order?.id === id ? order.result?.newestPointMs : undefined
-  return timeMs !== undefined && timeMs > 0 && context.dateMs - timeMs <= RECENT_MS
 }
 
 /** Returns whether an upgrade has waited for this volume in vain, and no later release has got a point of it. */

@@ -250,7 +250,7 @@ test('a node that never responds for the point of new code blocks no release', a
   await assert.rejects(scene.begin(WITH_DATA), /has no restore point of shop_/)
 })
 
-test('an upgrade of a pulled image waits longer for its points, unless that gains little', async () => {
+test('an upgrade of a pulled image waits longer for its points, unless that was in vain last time', async () => {
   const slow = { untilMs: 0, newestPointMs: 0 }
   const scene: ReleaseScene = await startWithoutMigration(() =>
     scene.cluster.clock.wallMs() < slow.untilMs ? PointResult.create(slow) : undefined,
@@ -265,7 +265,7 @@ test('an upgrade of a pulled image waits longer for its points, unless that gain
     return /shop_db got no restore point.*? within (\d+ s)/.exec(Notes.join())?.[1] ?? 'taken'
   }
   assert.equal(await upgrade(20_000), 'taken')
-  assert.equal(await upgrade(20_000, 60_000), '5 s', 'the volumes have recent points')
+  assert.equal(await upgrade(20_000, 60_000), 'taken', 'a rollback cannot use a recent periodic point')
   assert.equal(await upgrade(Infinity), '120 s')
   assert.equal(await upgrade(20_000), '5 s', 'the last wait was in vain')
   assert.equal(await upgrade(0), 'taken')
