@@ -4,8 +4,7 @@ import { after, before, test } from 'node:test'
 import { eventually, TestCluster } from '../kit/cluster.ts'
 import { TestUsers } from '../kit/users.ts'
 
-const GENERATE =
-  'test -e /data/app.ini || { echo bad >/data/app.ini; chmod 600 /data/app.ini; chown 991:992 /data/app.ini; }'
+const GENERATE = 'echo bad >/data/app.ini; chmod 600 /data/app.ini; chown 991:992 /data/app.ini'
 const SERVE = 'trap "exit 0" TERM; httpd -h /www; sleep 1000 & wait'
 const deploy = { update_config: { monitor: '1ms' }, placement: { constraints: ['node.hostname==w1'] } }
 const PROJECT = {
@@ -13,7 +12,7 @@ const PROJECT = {
   services: {
     app: {
       image: 'base:1',
-      command: ['sh', '-c', `${GENERATE}; grep good /data/app.ini || exit 1; ${SERVE}`],
+      command: ['sh', '-c', `grep good /data/app.ini || exit 1; ${SERVE}`],
       healthcheck: { test: 'wget -qO- 127.0.0.1', interval: '1s' },
       restart: 'always',
       volumes: ['./data:/data'],
@@ -55,11 +54,16 @@ after(async () => {
   await cluster[Symbol.asyncDispose]()
 })
 
+test('a file that a command has generated can be edited before the first release', async () => {
+  await run(`essaim compose run --rm app sh -c '${GENERATE}' </dev/null`)
+  assert.equal(await edit('wrong'), 'bad')
+})
+
 test('a setting that has made the first release fail can be corrected', async () => {
-  await assert.rejects(run('essaim stack deploy shop'), /shop_app/)
-  assert.equal(await edit('good-1'), 'bad')
+  await assert.rejects(run('essaim compose up -d'), /shop_app/)
+  assert.equal(await edit('good-1'), 'wrong')
   await assert.rejects(run('essaim compose cp app.ini app:/etc'), /not in a volume.*copy into a volume: \/data/)
-  await run('essaim stack deploy shop')
+  await run('essaim compose up -d')
   await assertSetting('good-1')
 })
 
@@ -92,4 +96,12 @@ test('a file goes to all replicas, or to the one that --index names', async () =
 
 test('the files of a service that has ended can be read', async () => {
   assert.equal(await run('essaim compose cp report:/report - | tar -xO'), 'done')
+})
+
+test('after down, only the files in volumes can be edited', async () => {
+  await run('essaim compose down')
+  await edit('good-5')
+  await assert.rejects(run('essaim compose cp app.ini app:/etc'), /will start in a new container/)
+  await run('essaim compose up -d')
+  await assertSetting('good-5')
 })

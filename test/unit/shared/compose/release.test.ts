@@ -232,6 +232,18 @@ describe('a file means one thing', () => {
   })
 })
 
+test('a container_name that will not resolve on an external network gets a warning, whose advice ends it', () => {
+  const warningsOf = (networks: string): string => {
+    const text = web(
+      `container_name: www\nnetworks: {default: {}, ${networks}}`,
+      'networks: { proxy: { external: true } }',
+    )
+    return release(text).warnings.join('\n')
+  }
+  const [, advice] = /www will not resolve on the external network proxy.*write "(.+)"/.exec(warningsOf('proxy: {}'))!
+  assert.equal(warningsOf(advice!), '')
+})
+
 describe('a running service keeps its names and data', () => {
   test('with container_name on an external network, where a migration has given it that name', () => {
     const text = web(
