@@ -7006,7 +7006,7 @@ components:
           description: Takes the service's settings from this request with `Run`. Its plan must not have `NeedsRelease`.
           $ref: "#/components/schemas/ReleaseRequest"
         NoDeps:
-          description: "After a failed first release: does not start the services that this one needs."
+          description: Neither starts the services that this one needs, nor waits for them.
           type: boolean
         Detach:
           description: Once started, the command needs no client. It has a log, which is kept for an hour after its end.

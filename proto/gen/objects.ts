@@ -2023,7 +2023,11 @@ export interface Task_OneOff {
     | Task_EarlierData
     | undefined;
   /** For `compose run --detach`: once started, the task needs no client, and it keeps a log. From feature level 11. */
-  readonly detachment?: Task_Detachment | undefined;
+  readonly detachment?:
+    | Task_Detachment
+    | undefined;
+  /** The services that should be healthy before the command starts. From feature level 11. */
+  readonly awaitedServices: readonly string[];
 }
 
 export interface Task_Detachment {
@@ -15244,6 +15248,7 @@ function createBaseTask_OneOff(): Task_OneOff {
     isDependency: false,
     earlier: undefined,
     detachment: undefined,
+    awaitedServices: [],
   };
 }
 
@@ -15269,6 +15274,9 @@ export const Task_OneOff = {
     }
     if (message.detachment !== undefined) {
       Task_Detachment.encode(message.detachment, writer.uint32(3522).fork()).ldelim();
+    }
+    for (const v of message.awaitedServices) {
+      writer.uint32(3530).string(v!);
     }
     return writer;
   },
@@ -15329,6 +15337,13 @@ export const Task_OneOff = {
 
           message.detachment = Task_Detachment.decode(reader, reader.uint32());
           continue;
+        case 441:
+          if (tag !== 3530) {
+            break;
+          }
+
+          message.awaitedServices.push(reader.string());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -15354,6 +15369,7 @@ export const Task_OneOff = {
     message.detachment = (object.detachment !== undefined && object.detachment !== null)
       ? Task_Detachment.fromPartial(object.detachment)
       : undefined;
+    message.awaitedServices = object.awaitedServices?.map((e) => e) || [];
     return message;
   },
 };

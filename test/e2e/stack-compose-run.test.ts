@@ -1,4 +1,5 @@
 /** A deployer sets an application up with `essaim compose run`, upgrades it, and takes the upgrade back. */
+// Needs: git
 import assert from 'node:assert/strict'
 import { after, before, test } from 'node:test'
 import { eventually, TestCluster } from '../kit/cluster.ts'
@@ -78,6 +79,13 @@ test('a rollback with data after the next up returns to before the migration', a
   assert.equal(await readProduction(), 'v2\nv2')
   await shell('essaim stack rollback --data shop')
   assert.equal(await readProduction(), 'v1\nv1')
+})
+
+test('up brings back the deployed files that a command has replaced', async () => {
+  await shell('mkdir data; echo deployed >data/page; git init -q; git add data; essaim compose up -d')
+  assert.equal(await shell('echo draft >data/page; essaim compose run --rm web cat /data/page'), 'draft')
+  await shell('git checkout data; essaim compose up -d')
+  assert.equal(await shell('essaim exec shop_web cat /data/page'), 'deployed')
 })
 
 test('--volume sends local files, and gives a deployer no directory of a node', async () => {

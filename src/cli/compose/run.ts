@@ -95,6 +95,7 @@ export const run: CommandSpec = {
       Env: [...fromFiles, ...(overrides.Env ?? [])],
       Cmd: words[0] === '--' ? words.slice(1) : words,
       Tty: tty,
+      NoDeps: options['deps'] === false,
       ...(isDetached && { Detach: true, AutoRemove: options['rm'] === true }),
     }
     const { ID } = await cli.client().call('POST /stacks/{name}/runs', { params: { name: project.stack }, body })

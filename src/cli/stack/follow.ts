@@ -158,7 +158,7 @@ function formatVerdict(ended: Release, lastLines: string, notes: readonly string
 
 /** A stack without routes is reached through its published ports. */
 function listAddresses({ Origin, URLs, Ports = [] }: Release): readonly string[] {
-  if (Origin === 'build') return []
+  if (Origin === 'build' || Origin === 'run') return []
   return URLs ?? Ports.map(({ Service, Address }) => `${Service} is published at ${Address}`)
 }
 

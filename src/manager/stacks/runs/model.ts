@@ -1,5 +1,6 @@
 /** Finds the spec for a one-off task, in a service, in the command of a release, or in a release that has failed. */
 import {
+  DependencyCondition,
   ReleaseState,
   type ReleaseContent,
   type ReleaseService,
@@ -26,6 +27,8 @@ export interface TaskModel {
   readonly spec: ServiceSpec & { readonly task: TaskSpec }
   /** Undefined if the stack does not have the service. */
   readonly service: Service | undefined
+  /** The names of the services that should be healthy before the command starts. */
+  readonly awaitedServices?: readonly string[]
 }
 
 export interface PlannedRun extends CreateRunRequest {
@@ -94,7 +97,8 @@ function toCommandModel(context: ModelContext, content: ReleaseContent, names: r
   const service = findService(context.view, context.stack, name)
   const { spec } = toModel(context, content, command)
   const annotations = { name, labels: spec.annotations?.labels ?? {} }
-  return { spec: { ...spec, annotations }, service }
+  const awaited = command.dependsOn.filter(({ condition }) => condition === DependencyCondition.HEALTHY)
+  return { spec: { ...spec, annotations }, service, awaitedServices: awaited.map((need) => need.service) }
 }
 
 function explainUnknown({ view, stack }: ModelContext, reference: string, failed: ReleaseContent | undefined): Error {

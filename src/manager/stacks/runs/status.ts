@@ -13,6 +13,7 @@ import type { ReadView } from '../../store/index.ts'
 import { createdAtMs, isDead, isDrained, isLost, isStuck, stateOf } from '../../task-rules/task-life.ts'
 import { hostnameOf, standingOf } from '../../volumes/index.ts'
 import { referenceOf, serviceNameOf } from '../../volumes/mounts.ts'
+import { observe } from '../releases/model/observe.ts'
 import { findService, listReleases, stackOfSpec } from '../releases/model/records.ts'
 import { listServices } from '../../stack-index.ts'
 
@@ -37,20 +38,26 @@ export function describeRun(view: ReadView, task: OneOffTask, nowMs: number): Ru
   if (task.desiredState > TaskState.READY) return toStatus('starting')
   if (stateOf(task) < TaskState.READY)
     return toStatus('waiting', stateOf(task) === TaskState.NEW ? '' : task.status?.error)
-  const awaited = nowMs - createdAtMs(task) < DEPENDENCY_LIMIT_MS ? listStarting(view, stackOfTask(task)) : []
+  const awaited = nowMs - createdAtMs(task) < DEPENDENCY_LIMIT_MS ? listStarting(view, task) : []
   return awaited.length > 0 ? toStatus('waiting', `starting ${awaited.join(', ')}`) : toStatus('ready')
 }
 
 /**
- * Returns the services that are still starting for a command: missing dependencies, and a sleeping preview's services.
+ * Returns the services that are still starting for a command: its dependencies, and a sleeping preview's services.
  */
-function listStarting(view: ReadView, stack: string): readonly string[] {
+function listStarting(view: ReadView, command: OneOffTask): readonly string[] {
+  const stack = stackOfTask(command)
   const hasStarted = (task: Task): boolean => task.desiredState < TaskState.REMOVE && stateOf(task) >= TaskState.RUNNING
   const missing = listOneOffTasks(view, stack).filter((task) => task.oneOff.isDependency && !hasStarted(task))
   const sleeping = listServices(view, stack)
     .filter(({ spec, setup }) => parsePolicies(spec).scale?.withStack && setup?.isDone !== true)
     .filter(({ id }) => ![...view.tasks({ serviceId: id })].some(hasStarted))
-  return [...missing.map(serviceNameOf), ...sleeping.map(nameOf)].sort()
+  const unhealthy = command.oneOff.awaitedServices.filter((name) => {
+    const service = findService(view, stack, name)
+    const census = service && observe(view, service)
+    return census !== undefined && census.ready < census.desired
+  })
+  return [...new Set([...missing.map(serviceNameOf), ...sleeping.map(nameOf), ...unhealthy])].sort()
 }
 
 /** Returns why the cluster must stop the task now, or undefined. */

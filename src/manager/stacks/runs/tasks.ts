@@ -38,8 +38,12 @@ export function toCommandTask(view: ReadView, found: TaskModel, request: CreateR
   }
   const command = { ...toOneOff(view, model, identity, false), spec, desiredState: TaskState.READY }
   const { detachment } = request
-  if (detachment === undefined) return command
-  return { ...command, logDriver: task.logDriver, oneOff: command.oneOff && { ...command.oneOff, detachment } }
+  const awaitedServices = request.noDeps === true ? [] : (model.awaitedServices ?? [])
+  return {
+    ...command,
+    ...(detachment && { logDriver: task.logDriver }),
+    oneOff: command.oneOff && { ...command.oneOff, detachment, awaitedServices },
+  }
 }
 
 /** Creates a task that stands in for a missing service, under that service's DNS names. */

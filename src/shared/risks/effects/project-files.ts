@@ -141,6 +141,12 @@ export const PROJECT_FILE_EFFECTS = {
       `a node has not said whether tasks have changed the files of ${directory}; ${describeKeptVersions(volume)}`,
   }),
 
+  'files-of-command': defineEffect<{ service: string; directory: string }>({
+    risk: 'side-effect',
+    describe: ({ service, directory }) =>
+      `${service} shares ${directory} with the command, so it gets your files too, until it starts again or is deployed`,
+  }),
+
   'returning-files': defineEffect<{ service: string; directory: string }>({
     risk: 'side-effect',
     describe: ({ service, directory }) =>

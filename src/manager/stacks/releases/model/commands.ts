@@ -5,7 +5,8 @@ import { imagesIn, nameOf } from '../../../../shared/access/index.ts'
 import { containerOf } from '../../../service-state.ts'
 import { listServices } from '../../../stack-index.ts'
 import type { ReadView } from '../../../store/index.ts'
-import { contentOf, findService, isPreparatory, isWrite, listReleases } from './records.ts'
+import { contentOf, findService, isPreparatory, isVerified, isWrite, listReleases } from './records.ts'
+import { seedsOf } from './specs.ts'
 
 export const findCommand = ({ services }: Pick<ReleaseContent, 'services'>): ReleaseService | undefined =>
   services.find(({ isCommand }) => isCommand)
@@ -34,8 +35,7 @@ function listCode(spec: ServiceSpec | undefined): ReadonlySet<string> {
 
 /** Returns the part of `listCode` that a task writes into its volumes when it starts. */
 function listSeeds(spec: ServiceSpec | undefined): ReadonlySet<string> {
-  const mounts = containerOf(spec)?.mounts ?? []
-  return new Set(mounts.flatMap(({ volume }) => volume?.seed?.image ?? []).map(toDigest))
+  return new Set([...seedsOf(spec).values()].map(({ image }) => toDigest(image)))
 }
 
 /** Returns the releases that are newer than the newest one that matches. @param releases the newest first */
@@ -57,8 +57,21 @@ export function listCommandSpecs(
   return commands.filter(({ preStartOf }) => preStartOf === service).flatMap(({ spec }) => spec ?? [])
 }
 
+/** Returns whether commands have left another version of the project's files in one of the spec's volumes. */
+export function hasDisplacedSeeds(view: ReadView, stack: string, spec: ServiceSpec | undefined): boolean {
+  const own = seedsOf(spec)
+  if (own.size === 0) return false
+  const releases = listSince(listReleases(view, stack), isVerified).filter(isComplete)
+  const commands = releases.flatMap((release) => findCommand(contentOf(view, release)) ?? [])
+  return [...own].some(([volume, { image }]) => {
+    const [written] = commands.flatMap((command) => seedsOf(command.spec).get(volume) ?? [])
+    return written !== undefined && written.image !== image
+  })
+}
+
 /** Returns whether a command has an image or files that have not run on the stack's present data. */
 export function bringsNewCode(view: ReadView, stack: string, { name, spec, preStartOf }: ReleaseService): boolean {
+  if (hasDisplacedSeeds(view, stack, spec)) return true
   const releases = listReleases(view, stack)
   const service = findService(view, stack, preStartOf)
   const sinceLastChange = listSince(releases, (release) => !isPreparatory(release))

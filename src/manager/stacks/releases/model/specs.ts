@@ -6,6 +6,7 @@ import {
   type Service,
   type ServiceSpec,
 } from '../../../../../proto/gen/objects.ts'
+import type { Mount_Seed } from '../../../../../proto/gen/objects.ts'
 import { nameOf } from '../../../../shared/access/index.ts'
 import type { ReleaseFieldChange } from '../../../../shared/api-types/releases.ts'
 import { IMAGE_LABEL } from '../../../../shared/base/stack-labels.ts'
@@ -157,4 +158,10 @@ export function withConstraint(spec: ServiceSpec, constraint: string): ServiceSp
   const { task } = spec
   const constraints = [...(task?.placement?.constraints ?? []), constraint]
   return { ...spec, task: task && { ...task, placement: Placement.create({ ...task.placement, constraints }) } }
+}
+
+/** Returns the seeds of a service by the names of their volumes. */
+export function seedsOf(spec: ServiceSpec | undefined): ReadonlyMap<string, Mount_Seed> {
+  const mounts = containerOf(spec)?.mounts ?? []
+  return new Map(mounts.flatMap(({ source, volume }) => (volume?.seed ? [[source, volume.seed] as const] : [])))
 }

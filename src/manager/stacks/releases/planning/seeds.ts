@@ -18,7 +18,8 @@ import { isPreview } from '../../../previews.ts'
 import { containerOf } from '../../../service-state.ts'
 import { listServices } from '../../../stack-index.ts'
 import { isDeletedForSpace, seemsLost } from '../../images/index.ts'
-import { withContainer } from '../model/specs.ts'
+import { hasDisplacedSeeds } from '../model/commands.ts'
+import { seedsOf, withContainer } from '../model/specs.ts'
 import type { Draft } from './draft.ts'
 import { isFromOldClient, protectsUntracked } from './untracked.ts'
 
@@ -37,11 +38,6 @@ export interface PlannedServices {
 }
 
 const mountsOf = (spec: ServiceSpec | undefined): readonly Mount[] => containerOf(spec)?.mounts ?? []
-
-/** Returns the seeds of a service by the names of their volumes. */
-function seedsOf(spec: ServiceSpec | undefined): ReadonlyMap<string, Seed> {
-  return new Map(mountsOf(spec).flatMap(({ source, volume }) => (volume?.seed ? [[source, volume.seed] as const] : [])))
-}
 
 /**
  * Returns the deployment with the running image for each seed that would change nothing in its volume. So a fresh
@@ -99,9 +95,11 @@ export function planSeeds(
 ): void {
   const { view, stack } = draft.writer
   const released = services.filter(({ name, isLeftover }) => !isLeftover && !draft.untouched.has(name))
+  const undoesCommand = released.some(({ spec }) => hasDisplacedSeeds(view, stack, spec))
   for (const [volume, seed] of new Map(released.flatMap(({ spec }) => [...seedsOf(spec)]))) {
     const earlier = existing.flatMap(({ spec }) => seedsOf(spec).get(volume) ?? [])
-    if (earlier.length > 0 && earlier.every(({ image }) => image === seed.image)) continue
+    const isRunning = earlier.length > 0 && earlier.every(({ image }) => image === seed.image)
+    if (isRunning && !undoesCommand) continue
     // A restored volume has the files of its time, which no report describes.
     const isRestored = draft.restored.some((point) => point.volume?.name === volume)
     const ofVolume = isRestored ? [] : reports.filter((report) => report.volume === volume)
@@ -113,8 +111,10 @@ export function planSeeds(
     askAboutFiles(draft, changed)
     if (protectsUntracked(draft, desired)) askAboutUntrackedFiles(draft, changed)
     reportKeptFiles(draft, changed)
+    if (isRunning) continue
+    const kind = desired.run === undefined ? 'returning-files' : 'files-of-command'
     for (const { name } of services.filter(({ isLeftover, spec }) => isLeftover && seedsOf(spec).has(volume)))
-      draft.report({ kind: 'returning-files', service: name, directory: seed.directory })
+      draft.report({ kind, service: name, directory: seed.directory })
   }
 }
 

@@ -228,7 +228,8 @@ function tryOne(draft: Draft, sent: DesiredService, images: readonly string[]): 
     ...readTraits(current),
     wasDatabase: current !== undefined && runsDatabase(view, current),
   }
-  for (const text of warnings) draft.report({ kind: 'service-warning', text })
+  // These assume a service that keeps running, such as a second server on a volume.
+  if (sent.isCommand !== true) for (const text of warnings) draft.report({ kind: 'service-warning', text })
   draft.report(...listChangedVolumes(current?.spec, entry.spec), ...checkPlacement(view, entry))
   return toOutcome(draft, entry, current, service)
 }

@@ -1,6 +1,7 @@
 /** Plans which services a release starts or restarts although their specs may be unchanged. */
 import type { ReleaseService } from '../../../../../proto/gen/objects.ts'
 import { REPLICAS_LEVEL } from '../../../../shared/base/feature-level.ts'
+import { hasDisplacedSeeds } from '../model/commands.ts'
 import { findService } from '../model/records.ts'
 import { runsOnce } from '../model/specs.ts'
 import type { Draft } from './draft.ts'
@@ -27,7 +28,10 @@ export function planStart<Entry extends ReleaseService>(
   const endsStop = current?.stop !== undefined
   if (endsStop || followsRestart) draft.untouched.delete(entry.name)
   const wasDown = current?.stop?.isDown === true
-  const isRecreated = current !== undefined && (wasDown || (draft.kind === 'desired' && entry.isRecreated === true))
+  // Only a new task writes the project's files again, after a command has replaced them.
+  const lacksItsFiles = [current?.spec, entry.spec].every((spec) => hasDisplacedSeeds(view, stack, spec))
+  const isRecreated =
+    current !== undefined && (wasDown || (draft.kind === 'desired' && (entry.isRecreated === true || lacksItsFiles)))
   return {
     ...entry,
     endsStop: endsStop || undefined,

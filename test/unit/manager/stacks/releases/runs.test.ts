@@ -4,6 +4,7 @@ import { test } from 'node:test'
 import { ControlService } from '../../../../../proto/gen/control.ts'
 import { ApiSettings, StoredUser, Volume } from '../../../../../proto/gen/objects.ts'
 import { CreateRunRequest, RunStatus } from '../../../../../proto/gen/runs.ts'
+import { withConstraint } from '../../../../../src/manager/stacks/releases/model/specs.ts'
 import { STACK_LABEL } from '../../../../../src/shared/base/stack-labels.ts'
 import { ReleaseScene, toRollback, type StackSketch } from '../../../../sim/release-scene.ts'
 import { volumeWorkers } from '../../../../sim/volume-worker.ts'
@@ -195,4 +196,14 @@ test('a detached run outlives its client once it has started', async () => {
   assert.equal(scene.running('shop_import').length, 1)
   await scene.run(20_000)
   assert.equal(scene.view.get('task', started), undefined)
+})
+
+test('a command waits for a dependency that should be healthy, unless it has --no-deps', async () => {
+  const services = { web: { needs: { db: 'HEALTHY' } }, db: {} } as const
+  const scene = await startShop(services)
+  await scene.update('shop_db', (spec) => withConstraint(spec, 'node.hostname==nowhere'))
+  await scene.run(5_000)
+  const project = toRunRequest({ services }, 'web', 'db')
+  assert.equal((await follow(scene, await create(scene, { project }))).message, 'starting shop_db')
+  assert.equal((await follow(scene, await create(scene, { project, noDeps: true }))).state, 'ready')
 })
