@@ -30,8 +30,8 @@ const EDITOR = `edit() { sed -i '1a header("X-Edited: yes");' "$1"; }; EDITOR=ed
 class Blog {
   readonly #shell: (script: string) => Promise<string>
   readonly #address: string
-  /** The commands below each heading that have not run yet. */
-  readonly remaining = new Map(commandsOf(PAGE))
+  /** The commands that have not run yet, by heading. The first section has only the Compose file. */
+  readonly remaining = new Map([...commandsOf(PAGE)].slice(1))
 
   constructor(users: TestUsers, address: string, shell: (script: string) => Promise<string>) {
     this.#shell = shell
