@@ -1,7 +1,9 @@
 /**
  * Deploys a stack to far more nodes than this machine can carry, on Essaim and on dockerd in swarm mode.
  *
- *     npm run bench -- overload [--json] [--nodes=50] [--tasks=150] [--minutes=3]
+ *     npm run bench -- overload [--json] [--nodes=50] [--tasks=150] [--minutes=3] [--previous]
+ *
+ * With `--previous`, the peer is the previous release of Essaim instead of dockerd.
  *
  * Each cluster has three managers, and each node has the image. Each service has ten tasks on one overlay network.
  * Running tasks are counted by their processes, because a question to the daemons would add load. A cluster gets the
@@ -12,8 +14,9 @@ import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
 import pLimit from 'p-limit'
-import { eventually, TestCluster, TestHost } from '../kit/cluster.ts'
+import { eventually, PRODUCT, TestCluster, TestHost } from '../kit/cluster.ts'
 import { startDockerd } from '../kit/docker-hosts.ts'
+import { buildPrevious } from '../kit/previous-build.ts'
 import { findProcesses } from './kit/memory-of.ts'
 import { print, row } from './kit/rows.ts'
 
@@ -23,6 +26,7 @@ const { values: options } = parseArgs({
     nodes: { type: 'string', default: '50' },
     tasks: { type: 'string', default: '150' },
     minutes: { type: 'string', default: '3' },
+    previous: { type: 'boolean', default: false },
   },
 })
 const TASKS = Number(options.tasks)
@@ -36,12 +40,15 @@ const setUp = pLimit(4)
 
 type StartNode = (cluster: TestCluster, name: string, number: number) => Promise<TestHost>
 
-const startEssaimNode: StartNode = async (cluster, name, number) => {
-  const socket = join(cluster.network.options.sharedRunDir, `${name}.sock`)
-  const node = new TestHost(await cluster.network.addHost(name, number), socket, [])
-  await node.startDaemon()
-  return node
-}
+const startEssaimNode =
+  (product: string): StartNode =>
+  async (cluster, name, number) => {
+    const socket = join(cluster.network.options.sharedRunDir, `${name}.sock`)
+    const node = new TestHost(await cluster.network.addHost(name, number), socket, [])
+    node.product = product
+    await node.startDaemon()
+    return node
+  }
 
 const startDockerNode: StartNode = async (cluster, name, number) =>
   startDockerd(cluster, await cluster.network.addHost(name, number))
@@ -113,8 +120,9 @@ async function measure(startNode: StartNode) {
   return { ...seen, replacements }
 }
 
-const ours = await measure(startEssaimNode)
-const peer = await measure(startDockerNode)
+const startPeerNode = options.previous ? startEssaimNode(buildPrevious()) : startDockerNode
+const ours = await measure(startEssaimNode(PRODUCT))
+const peer = await measure(startPeerNode)
 print([
   row('the most tasks that ran', ours.most, '', peer.most, ours.most / peer.most),
   row('until all tasks ran', ours.secondsUntilAll, 's', peer.secondsUntilAll),

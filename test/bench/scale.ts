@@ -3,6 +3,7 @@
  *
  *     npm run bench -- scale [--json] [--nodes 30] [--services 300] [--tasks 2000] [--seconds 60] [--rounds 3]
  *                            [--shares 0.25,0.5,1] [--plot out/bench/scale.svg] [--only-idle]
+ *     npm run bench -- scale --remote-task [--json] [--known 50,2000] [--networks 10] [--routes] [--previous]
  *
  * Each size is a new cluster with three managers and at least one worker. Each stack has ten services and a network.
  * Every third service has a route, and every tenth a volume. A dashboard is open on the leader. The idle figures cover
@@ -11,6 +12,9 @@
  *
  * All nodes share the cores of this machine, so the time to start all tasks shows the sum of their work. The CPU time
  * of one node shows what a machine of its own would have to do.
+ *
+ * `--remote-task` measures what the start of one task costs each other node (kit/remote-task.ts). `--previous` compares
+ * that with the previous release.
  */
 import assert from 'node:assert/strict'
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
@@ -21,9 +25,11 @@ import pLimit from 'p-limit'
 import { LocalDashboard, TestBrowser } from '../kit/browser.ts'
 import { eventually, PRODUCT, ROOT, runCommand, TestCluster, type TestHost } from '../kit/cluster.ts'
 import { leaderAmong } from '../kit/manager-state.ts'
+import { buildPrevious } from '../kit/previous-build.ts'
 import { FAULTS } from './kit/faults.ts'
 import { findProcesses, memoryOf, readSpent } from './kit/memory-of.ts'
 import { plotGrowth } from './kit/plots.ts'
+import { measureRemoteTask } from './kit/remote-task.ts'
 import { median, print, row, type Row } from './kit/rows.ts'
 
 const { values: options } = parseArgs({
@@ -37,6 +43,11 @@ const { values: options } = parseArgs({
     rounds: { type: 'string', default: '3' },
     shares: { type: 'string', default: '0.25,0.5,1' },
     plot: { type: 'string', default: join(ROOT, 'out/bench/scale.svg') },
+    'remote-task': { type: 'boolean', default: false },
+    known: { type: 'string', default: '50,2000' },
+    networks: { type: 'string', default: '10' },
+    routes: { type: 'boolean', default: false },
+    previous: { type: 'boolean', default: false },
   },
 })
 const SECONDS = Number(options.seconds)
@@ -238,15 +249,27 @@ async function measure(size: Size): Promise<readonly Row[]> {
   return [...idle, start, ...work, ...commands, ...(await measureRecovery(cluster, size.tasks))]
 }
 
-const rows: Row[] = []
-for (const share of options.shares.split(',').map(Number)) {
-  const part = (full: string, least: number): number => Math.max(least, Math.round(Number(full) * share))
-  const services = part(options.services, 1)
-  const size = { nodes: part(options.nodes, MANAGERS.length + 1), services, tasks: part(options.tasks, services) }
-  const label = `${size.nodes} nodes, ${size.services} services, ${size.tasks} tasks`
-  process.stderr.write(`${label}\n`)
-  rows.push(...(await measure(size)).map((each) => ({ ...each, size: { share, label } })))
+async function measureSizes(): Promise<void> {
+  const rows: Row[] = []
+  for (const share of options.shares.split(',').map(Number)) {
+    const part = (full: string, least: number): number => Math.max(least, Math.round(Number(full) * share))
+    const services = part(options.services, 1)
+    const size = { nodes: part(options.nodes, MANAGERS.length + 1), services, tasks: part(options.tasks, services) }
+    const label = `${size.nodes} nodes, ${size.services} services, ${size.tasks} tasks`
+    process.stderr.write(`${label}\n`)
+    rows.push(...(await measure(size)).map((each) => ({ ...each, size: { share, label } })))
+  }
+  print(rows)
+  mkdirSync(dirname(options.plot), { recursive: true })
+  writeFileSync(options.plot, plotGrowth(rows))
 }
-print(rows)
-mkdirSync(dirname(options.plot), { recursive: true })
-writeFileSync(options.plot, plotGrowth(rows))
+
+if (options['remote-task']) {
+  const rows = await measureRemoteTask({
+    knownTasks: options.known.split(',').map(Number),
+    networks: Number(options.networks),
+    hasRoutes: options.routes,
+    earlierBuild: options.previous ? buildPrevious() : undefined,
+  })
+  print(rows)
+} else await measureSizes()
