@@ -76,6 +76,7 @@ export class Audit {
   async #host(): Promise<void> {
     const { state, programmer, cluster, repair, clock, logger } = this.#o
     const forgot = state.forgetEndedEndpoints(clock.monotonicMs())
+    cluster.forgetUplink()
     await this.watchFirewall()
     if (await programmer.hasDrifted()) {
       logger.warn({}, 'the kernel differs from what was programmed: repairing')

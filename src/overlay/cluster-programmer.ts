@@ -8,7 +8,7 @@ import type { Kernel } from './linux/kernel.ts'
 import type { ObservedLink } from './model/links.ts'
 import { WIREGUARD_LINK } from './model/names.ts'
 import { addressesOf } from './plan/desired.ts'
-import { endpointsOfChangedNetworks, keepUnchangedLists } from './plan/network-endpoints.ts'
+import { findChangedEndpoints, shareUnchanged, type Endpoints } from './plan/cluster-groups.ts'
 import { hasLimitedPorts, meshPorts } from './plan/rules-input.ts'
 import type { NoticeKey, PlaneState } from './plane-state.ts'
 import type { PortHolder } from './port-holder.ts'
@@ -18,6 +18,7 @@ import type { FlowsToEnd } from './model/steps.ts'
 import { StaleFlows } from './stale-flows.ts'
 import type { MeshPort } from './plan/model.ts'
 import { RecordSet } from './plan/record-set.ts'
+import { isSameData } from './plan/same-data.ts'
 import { ownAddresses } from './plan/host-addresses.ts'
 
 /** Pause after each programming. Changes during the pause wait for its end, and are programmed together. */
@@ -60,6 +61,8 @@ export class ClusterProgrammer {
   #idleSinceMs = -Infinity
   #programmed = -1
   #closed = false
+  /** The state for which the link with the data path address was last found. */
+  #uplinkFoundFor: Pick<ClusterNetworkState, 'dataPathAddress' | 'networks'> | undefined
 
   constructor(options: ClusterProgrammerOptions) {
     this.#o = options
@@ -73,13 +76,14 @@ export class ClusterProgrammer {
   /**
    * Sets the cluster's state. New sandboxes and most DNS names use it immediately, the kernel within the merge time.
    */
-  apply(next: ClusterNetworkState | undefined): void {
+  apply(desired: ClusterNetworkState | undefined): void {
     const { state, clock } = this.#o
     const before = state.cluster
-    keepUnchangedLists(before, next)
+    const next = shareUnchanged(before, desired)
     if (next === undefined || next.sequence < this.#programmed) this.#programmed = -1
     const dead = state.noteEndedEndpoints(before, next, clock.monotonicMs())
-    this.#staleFlows.add({ dead, ...findMoves(before, next) }, next)
+    const { earlier, later } = findChangedEndpoints(before, next)
+    this.#staleFlows.add({ dead, ...findMoves(before, earlier, later) }, next, later)
     state.noteNewVips(next)
     state.setCluster(next)
     const pausedMs = Math.max(0, clock.monotonicMs() - this.#idleSinceMs)
@@ -183,13 +187,21 @@ export class ClusterProgrammer {
     return [...this.#tries.values()].some((tries) => tries < CONTAINER_TRIES)
   }
 
-  /** Finds the link that has the data path address, and reads its MTU. */
+  /** Makes the next programming read the uplink again, because its MTU may have changed. */
+  forgetUplink(): void {
+    this.#uplinkFoundFor = undefined
+  }
+
+  /** Finds the link that has the data path address, and reads its MTU. A change of tasks alone does not repeat this. */
   async #learnUplink(cluster: ClusterNetworkState | undefined): Promise<void> {
     if (cluster === undefined) return
+    const occasion = { dataPathAddress: cluster.dataPathAddress, networks: cluster.networks }
+    if (isSameData(this.#uplinkFoundFor, occasion)) return
     const step = { do: 'link.find', address: cluster.dataPathAddress } as const
     const [links] = (await this.#o.kernel.run([step])) as [readonly ObservedLink[]]
     // The tunnel for encrypted networks has the same address. A WireGuard device of the user counts.
     const link = links.find((entry) => entry.name !== WIREGUARD_LINK)
+    this.#uplinkFoundFor = link && occasion
     // An address that has gone, as with a VPN that is down, is no NAT. The packets would leave unprotected on another
     // link.
     const { store } = this.#o.state
@@ -233,12 +245,11 @@ export class ClusterProgrammer {
 /** Returns the addresses of endpoints that were serving before and are not any more. */
 function findMoves(
   before: ClusterNetworkState | undefined,
-  next: ClusterNetworkState | undefined,
+  earlier: Endpoints,
+  later: Endpoints,
 ): Omit<FlowsToEnd, 'dead'> {
-  const now = new RecordSet(['networkId', 'address'], endpointsOfChangedNetworks(next, before))
-  const left = [...endpointsOfChangedNetworks(before, next)].filter(
-    (each) => each.serving && now.get(each)?.serving !== true,
-  )
+  const now = new RecordSet(['networkId', 'address'], later)
+  const left = earlier.filter((each) => each.serving && now.get(each)?.serving !== true)
   return {
     moved: left.flatMap((each) => addressesOf(before, each)),
     silent: left.filter((each) => now.get(each)?.silent === true).flatMap((each) => addressesOf(before, each)),

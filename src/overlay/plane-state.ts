@@ -6,7 +6,7 @@ import { NameTable } from './dns/names.ts'
 import { addressPart } from '../shared/ipam/index.ts'
 import { addressesOf, clusterAddresses, type NetworkAddress, bridgeNameOf } from './plan/desired.ts'
 import type { Model, SandboxRecord, TunnelKeys, UnroutedLinks } from './plan/model.ts'
-import { endpointsOfChangedNetworks } from './plan/network-endpoints.ts'
+import { findChangedEndpoints } from './plan/cluster-groups.ts'
 import { DEFAULT_BRIDGE } from './model/names.ts'
 import type { PlaneStore } from './store.ts'
 import { RecordSet } from './plan/record-set.ts'
@@ -42,6 +42,8 @@ export class PlaneState {
   readonly #notices = new RecordSet<NoticeKey & { notice: PlaneNotice }, keyof NoticeKey>(['topic', 'subject'])
   /** Time when each endpoint ended, on the monotonic clock, by network and address. */
   readonly #dead = new RecordSet<NetworkAddress & { diedAtMs: number }, keyof NetworkAddress>(['networkId', 'address'])
+  /** The same for the model. It remains one object until `#dead` changes. */
+  #deadByNetwork: Model['dead'] | undefined
   /** Containers that have filled the connection table, with the time when they last did, on the monotonic clock. */
   readonly throttled = new Map<string, number>()
   unrouted: UnroutedLinks = { ip: [], ip6: [] }
@@ -81,6 +83,7 @@ export class PlaneState {
    * flow that began before.
    */
   noteNewVips(next: ClusterNetworkState | undefined): void {
+    if (next?.services === this.#cluster?.services) return
     const programmed = vipsOf(this.#cluster).difference(this.#newVips)
     this.#newVips = vipsOf(next).difference(programmed)
   }
@@ -92,12 +95,7 @@ export class PlaneState {
   }
 
   model(): Model {
-    const dead = new Map<string, string[]>()
-    for (const { networkId, address } of this.#dead) {
-      const list = dead.get(networkId)
-      if (list === undefined) dead.set(networkId, [address])
-      else list.push(address)
-    }
+    this.#deadByNetwork ??= groupAddresses(this.#dead)
     return {
       ...this.#settings,
       defaultBridgeName: this.defaultBridgeName,
@@ -110,7 +108,7 @@ export class PlaneState {
       encrypts: this.encrypts,
       hostAddresses: this.hostAddresses,
       heldMeshPorts: this.heldMeshPorts,
-      dead,
+      dead: this.#deadByNetwork,
       throttled: [...this.throttled.keys()].flatMap((id) => this.sandbox(id)?.endpoints ?? []),
       unrouted: this.unrouted,
     }
@@ -214,16 +212,19 @@ export class PlaneState {
     after: ClusterNetworkState | undefined,
     nowMs: number,
   ): readonly string[] {
-    const liveAddresses = clusterAddresses(endpointsOfChangedNetworks(after, before))
+    const { earlier, later } = findChangedEndpoints(before, after)
+    const liveAddresses = clusterAddresses(later)
     const died: string[] = []
-    for (const endpoint of endpointsOfChangedNetworks(before, after)) {
+    for (const endpoint of earlier) {
       const entry = { networkId: endpoint.networkId, address: addressPart(endpoint.address), diedAtMs: nowMs }
       if (liveAddresses.has(entry) || this.#dead.has(entry)) continue
       this.#dead.add(entry)
+      this.#deadByNetwork = undefined
       died.push(...addressesOf(before, endpoint))
     }
-    for (const entry of liveAddresses) this.#dead.delete(entry)
-    this.forgetEndedEndpoints(nowMs)
+    for (const entry of liveAddresses) this.#forgetEnded(entry)
+    // This keeps the limit. The audit forgets the old ones in any case.
+    if (died.length > 0) this.forgetEndedEndpoints(nowMs)
     return died
   }
 
@@ -232,8 +233,14 @@ export class PlaneState {
     const oldestFirst = [...this.#dead].sort((left, right) => left.diedAtMs - right.diedAtMs)
     const excess = oldestFirst.length - DEAD_LIMIT
     const forgotten = oldestFirst.filter(({ diedAtMs }, index) => index < excess || nowMs - diedAtMs > DEAD_MEMORY_MS)
-    for (const entry of forgotten) this.#dead.delete(entry)
+    for (const entry of forgotten) this.#forgetEnded(entry)
     return forgotten.length > 0
+  }
+
+  #forgetEnded(entry: NetworkAddress): void {
+    if (!this.#dead.has(entry)) return
+    this.#dead.delete(entry)
+    this.#deadByNetwork = undefined
   }
 
   notice(key: NoticeKey, notice: PlaneNotice): void {
@@ -255,6 +262,11 @@ export class PlaneState {
     }))
     return [...Array.from(this.#notices, ({ notice }) => notice), ...disconnected]
   }
+}
+
+function groupAddresses(entries: Iterable<NetworkAddress>): Model['dead'] {
+  const groups = Map.groupBy(entries, ({ networkId }) => networkId)
+  return new Map(groups.entries().map(([networkId, group]) => [networkId, group.map(({ address }) => address)]))
 }
 
 const vipsOf = (cluster: ClusterNetworkState | undefined): Set<string> =>

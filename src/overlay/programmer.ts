@@ -3,19 +3,14 @@ import { ContainerProgrammer, type ContainerFailures } from './container-program
 import type { Kernel } from './linux/kernel.ts'
 import type { ObservedLink } from './model/links.ts'
 import type { KernelStep, UdpPort } from './model/steps.ts'
-import { desiredLinks } from './plan/desired.ts'
+import { HostPlanner } from './plan/host-plan.ts'
 import { linksOf } from './plan/observed-links.ts'
-import { bridgeRulesInput } from './plan/ports.ts'
-import { NO_LINKS, planLinks, routedBridges, type HostLinks, type LinkProgramme } from './plan/links.ts'
+import { NO_LINKS, planLinks, routedBridges, toEntryTables, type HostLinks, type LinkProgramme } from './plan/links.ts'
 import type { Model } from './plan/model.ts'
 import { ALIAS_PREFIX, isOfTunnel, isOverlayBridge } from './model/names.ts'
-import { hostRulesInput, hostRulesInput6 } from './plan/rules-input.ts'
-import { bridgeRuleset } from './rules/bridge.ts'
-import { hostRuleset } from './rules/host.ts'
 import { planTableRepair } from './rules/repair.ts'
 import { planChange, planRemoval, planWhole, type Ruleset, type TableChange } from './model/ruleset.ts'
-import { IPV6 } from './rules/words.ts'
-import { changedPorts, udpPortsOf, type UdpPorts } from './plan/udp-ports.ts'
+import { changedPorts, type UdpPorts } from './plan/udp-ports.ts'
 
 interface Applied {
   readonly links: HostLinks
@@ -74,6 +69,7 @@ export class Programmer {
   readonly containers: ContainerProgrammer
   readonly #kernel: Kernel
   readonly #owner: string
+  readonly #planner = new HostPlanner()
   /** State of the host. Undefined when it is unknown and must be read from the kernel. */
   #applied: Applied | undefined
 
@@ -156,11 +152,12 @@ export class Programmer {
       if (observed.wireguard?.[each] !== applied.links.wireguard?.[each]) return true
     for (const [publicKey, address] of applied.links.wireguard?.peers ?? [])
       if (observed.wireguard?.peers.get(publicKey) !== address) return true
-    const { forwards, tunnelForwards, neighbours } = applied.links
+    const { forwards, tunnelForwards, neighbours } = toEntryTables(applied.links.entries)
+    const found = toEntryTables(observed.entries)
     return (
-      forwards.difference(observed.forwards).length > 0 ||
-      tunnelForwards.difference(observed.tunnelForwards).length > 0 ||
-      neighbours.difference(observed.neighbours).length > 0
+      forwards.difference(found.forwards).length > 0 ||
+      tunnelForwards.difference(found.tunnelForwards).length > 0 ||
+      neighbours.difference(found.neighbours).length > 0
     )
   }
 
@@ -239,17 +236,11 @@ export class Programmer {
 
   planHost(model: Model, vanishing: ReadonlySet<string> = new Set()): HostProgramme {
     const before = this.#applied ?? NOTHING_APPLIED
-    const links = desiredLinks(model)
-    const input = hostRulesInput(model)
-    const host = hostRuleset(input)
-    const bridgeInput = bridgeRulesInput(model)
-    const bridge = bridgeInput === undefined ? undefined : bridgeRuleset(bridgeInput)
+    const { links, host, bridge, host6, udpPorts } = this.#planner.describe(model)
     const changes = [planChange(before.host, host)]
     if (bridge !== undefined) changes.push(planChange(before.bridge, bridge))
     // After a start, a table of an earlier process may exist.
     else if (before.bridge !== undefined || before.host === undefined) changes.push(planRemoval('bridge'))
-    const input6 = hostRulesInput6(model)
-    const host6 = input6 === undefined ? undefined : hostRuleset(input6, IPV6)
     if (host6 !== undefined) changes.push(planChange(before.host6, host6))
     else if (before.host6 !== undefined) changes.push(planRemoval('ip6'))
     const rules = [
@@ -259,7 +250,6 @@ export class Programmer {
       ),
     ]
     if ([...links.bridges.keys()].some((name) => !before.links.bridges.has(name))) rules.push(this.#firewallStep(links))
-    const udpPorts = udpPortsOf(input, input6)
     rules.push(...redirection(changedPorts(this.#udpPorts, udpPorts)))
     const tables = { host, bridge, host6 }
     return {

@@ -48,15 +48,18 @@ export class StaleFlows {
     return this.#revision
   }
 
-  /** Adds the flows that a new state ends. Spares the dead addresses that it uses again, also in a running search. */
-  add(flows: FlowsToEnd, cluster: ClusterNetworkState | undefined): void {
+  /**
+   * Adds the flows that a new state ends. Spares the dead addresses that it uses again, also in a running search.
+   *
+   * @param endpoints the state's endpoints, or at least those at the addresses that it changes
+   */
+  add(flows: FlowsToEnd, cluster: ClusterNetworkState | undefined, endpoints = cluster?.endpoints ?? []): void {
     this.#revision += 1
     for (const kind of KINDS)
       for (const address of flows[kind] ?? []) this.#addresses[kind].set(address, this.#revision)
     const { dead } = this.#addresses
     if (dead.size === 0) return
-    for (const endpoint of cluster?.endpoints ?? [])
-      for (const address of addressesOf(cluster, endpoint)) dead.delete(address)
+    for (const endpoint of endpoints) for (const address of addressesOf(cluster, endpoint)) dead.delete(address)
   }
 
   /** Stores the flows up to a revision for a later process, and begins to end them. The next call retries a failure. */

@@ -16,6 +16,7 @@ import type { Clock } from '../shared/base/clock.ts'
 import { removeUnfinishedSync, writeDurablySync } from '../shared/base/durable-file.ts'
 import { dataLoss } from '../shared/base/errors.ts'
 import type { ReadResult } from '../shared/base/read-state.ts'
+import { encodeCluster } from './cluster-json.ts'
 import type { ClusterNetworkState, NetworkDefinition } from './contract.ts'
 import type { FlowsToEnd } from './model/steps.ts'
 import type { SandboxRecord, TunnelKeys, UnroutedLinks } from './plan/model.ts'
@@ -72,7 +73,7 @@ export function openPlaneStore(options: { readonly stateDir: string; readonly ex
     saveNetworks: (networks) => writeWithSpareSync(networksFile, JSON.stringify(networks, undefined, 1)),
     ...openSandboxes(sandboxDir, files),
     loadCluster: () => files.read(clusterFile, (text) => JSON.parse(text) as ClusterNetworkState).value,
-    saveCluster: (state) => saveOrRemove(clusterFile, state),
+    saveCluster: (state) => saveOrRemove(clusterFile, state, encodeCluster),
     unroutedFile,
     loadUnrouted: () => files.read(unroutedFile, (text) => JSON.parse(text) as UnroutedLinks),
     saveUnrouted: (links) => saveOrRemove(unroutedFile, links),
@@ -133,9 +134,13 @@ function newTunnelKeys(): TunnelKeys {
   return { publicKey: base64(x), privateKey: base64(d) }
 }
 
-function saveOrRemove(path: string, value: object | undefined): void {
+function saveOrRemove<T>(
+  path: string,
+  value: T | undefined,
+  encode: (value: T) => string | readonly Uint8Array[] = JSON.stringify,
+): void {
   if (value === undefined) rmSync(path, { force: true })
-  else writeDurablySync(path, JSON.stringify(value), { synced: false })
+  else writeDurablySync(path, encode(value), { synced: false })
 }
 
 const listRecords = (directory: string): readonly string[] =>

@@ -11,7 +11,7 @@
 import { isPublicAlias } from '../../shared/base/stack-labels.ts'
 import { isIpv6Text } from '../../shared/ipam/ipv6.ts'
 import { gatewayEndpoint, isDefaultBridge, type Model, type SandboxRecord } from '../plan/model.ts'
-import { endpointsByNetwork } from '../plan/network-endpoints.ts'
+import { endpointsOn, servicesOn } from '../plan/cluster-groups.ts'
 import { isSameData } from '../plan/same-data.ts'
 import { BRIEF_TTL_S, NetworkNames, STABLE_TTL_S, type NameClaim, type LocalMember } from './network-names.ts'
 
@@ -40,24 +40,25 @@ export class NameTable {
    */
   constructor(model: Model, newVips: ReadonlySet<string> = new Set(), previous?: NameTable) {
     const { cluster } = model
-    for (const { taskId, stack, confined } of cluster?.endpoints ?? []) {
+    const localTasks = new Set(model.sandboxes.map(({ taskId }) => taskId))
+    const localEndpoints = cluster?.endpoints.filter(({ taskId }) => localTasks.has(taskId)) ?? []
+    for (const { taskId, stack, confined } of localEndpoints) {
       this.#stacksOfTasks.set(taskId, stack)
       if (confined) this.#confinedTasks.add(taskId)
     }
     const stacks = new Set(cluster?.services.flatMap(({ stack }) => stack || []))
     this.#stacks = [...stacks].sort((left, right) => right.length - left.length)
-    const servicesByNetwork = Map.groupBy(cluster?.services ?? [], ({ networkId }) => networkId)
     const members = model.sandboxes.flatMap((sandbox) => this.#toMembers(sandbox))
     const membersByNetwork = Map.groupBy(members, ({ endpoint }) => endpoint.networkId)
     for (const network of [...model.networks, ...(cluster?.networks ?? [])]) {
       // As in Docker, the default bridge has no names.
       if (isDefaultBridge(network)) continue
-      const services = servicesByNetwork.get(network.id) ?? []
+      const services = servicesOn(cluster, network.id)
       const sources = {
         network,
         services,
         newVips: services.flatMap(({ virtualAddress }) => virtualAddress ?? []).filter((vip) => newVips.has(vip)),
-        endpoints: endpointsByNetwork(cluster).get(network.id) ?? [],
+        endpoints: endpointsOn(cluster, network.id),
         members: membersByNetwork.get(network.id) ?? [],
       }
       const known = previous === undefined ? undefined : previous.#networks.get(network.id)
@@ -105,8 +106,8 @@ export class NameTable {
       const network = this.#networks.get(id)
       if (network === undefined) return []
       const bare = name.endsWith(`.${network.name}`) ? name.slice(0, -network.name.length - 1) : name
-      const claimed = network.claims.has(name) ? name : bare
-      const claims = (network.claims.get(claimed) ?? []).map((claim) => ({ ...claim, network }))
+      const claimed = network.claimsOf(name).length > 0 ? name : bare
+      const claims = network.claimsOf(claimed).map((claim) => ({ ...claim, network }))
       const owner = this.#findReplicaStack(claimed)
       const isImpostor = (claim: NameClaim): boolean =>
         claim.confined === true && owner !== undefined && claim.stack !== owner
@@ -159,7 +160,7 @@ export class NameTable {
   pointer(sandbox: SandboxRecord, address: string): string | undefined {
     for (const endpoint of sandbox.endpoints) {
       const network = this.#networks.get(endpoint.networkId)
-      const name = network?.pointers.get(address)
+      const name = network?.pointerOf(address)
       if (network !== undefined && name !== undefined) return `${name}.${network.name}`
     }
     return undefined

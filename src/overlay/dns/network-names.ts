@@ -1,10 +1,11 @@
 /** Collects the names on one network. Pure. names.ts decides which of several claims a client gets. */
 import { shortId } from '../../shared/base/ids.ts'
+import { memoize } from '../../shared/base/memoize.ts'
 import { addressPart } from '../../shared/ipam/cidr.ts'
 import { pairedAddress, pairOf, type SubnetPair } from '../../shared/ipam/ipv6.ts'
 import type { ClusterNetworkState, NetworkDefinition } from '../contract.ts'
 import { endpointAddresses, hasClusterAddresses, type EndpointRecord, type SandboxRecord } from '../plan/model.ts'
-import { backendsOf, type Endpoints } from '../plan/network-endpoints.ts'
+import { backendsOf, blocksOf, endpointsAt, type Endpoints } from '../plan/cluster-groups.ts'
 
 /** Docker's time to live for names whose address does not change. */
 export const STABLE_TTL_S = 600
@@ -50,26 +51,75 @@ export interface NameSources {
   readonly members: readonly LocalMember[]
 }
 
-export class NetworkNames {
-  readonly sources: NameSources
-  readonly name: string
+/** Some of the names on a network. */
+class NameIndex {
   readonly claims = new Map<string, NameClaim[]>()
   /** Names for PTR responses, by address. */
   readonly pointers = new Map<string, string>()
+  readonly #pair: SubnetPair | undefined
+
+  constructor(network: NetworkDefinition) {
+    this.#pair = network.ipv6 && hasClusterAddresses(network) ? pairOf(network.subnets) : undefined
+  }
+
+  partnerOf(address: string): string | undefined {
+    return this.#pair && pairedAddress(this.#pair.subnet, this.#pair.subnet6, address)
+  }
+
+  put(names: readonly string[], claim: NameClaim): void {
+    for (const given of names) {
+      const name = given.toLowerCase()
+      if (name === '') continue
+      const others = this.claims.get(name)
+      if (others === undefined) this.claims.set(name, [claim])
+      else others.push(claim)
+    }
+  }
+
+  putPointer(address: string, name: string): void {
+    for (const each of [address, this.partnerOf(address)])
+      if (each !== undefined && !this.pointers.has(each)) this.pointers.set(each, name)
+  }
+}
+
+/** Returns a function that indexes each block of the network's endpoints only once. */
+const blockIndexerOf = memoize((network: NetworkDefinition) =>
+  memoize((block: Endpoints) => {
+    const index = new NameIndex(network)
+    for (const endpoint of block) addEndpoint(index, endpoint)
+    return index
+  }),
+)
+
+export class NetworkNames {
+  readonly sources: NameSources
+  readonly name: string
   /** By the ids of the tasks on this node. */
   readonly ownNames = new Map<string, OwnNames>()
-  readonly #pair: SubnetPair | undefined
+  readonly #ofServices: NameIndex
+  readonly #ofMembers: NameIndex
+  readonly #indexes: readonly NameIndex[]
 
   constructor(sources: NameSources) {
     const { network, services, endpoints, members } = sources
     this.sources = sources
     this.name = network.name.toLowerCase()
-    this.#pair = network.ipv6 && hasClusterAddresses(network) ? pairOf(network.subnets) : undefined
+    this.#ofServices = new NameIndex(network)
+    this.#ofMembers = new NameIndex(network)
+    this.#indexes = [this.#ofServices, ...blocksOf(endpoints).map(blockIndexerOf(network)), this.#ofMembers]
     for (const service of services) this.#addService(service)
-    for (const endpoint of endpoints) this.#addEndpoint(endpoint)
-    const clustered = new Set(endpoints.map(({ address }) => addressPart(address)))
-    for (const member of members) this.#addMember(member, clustered)
+    for (const member of members) this.#addMember(member)
     this.#addOwnNames()
+  }
+
+  /** Returns the claims for a name in lower case. */
+  claimsOf(name: string): readonly NameClaim[] {
+    return this.#indexes.filter(({ claims }) => claims.has(name)).flatMap(({ claims }) => claims.get(name) ?? [])
+  }
+
+  /** Returns the name for a PTR response. */
+  pointerOf(address: string): string | undefined {
+    return this.#indexes.find(({ pointers }) => pointers.has(address))?.pointers.get(address)
   }
 
   #addOwnNames(): void {
@@ -93,70 +143,55 @@ export class NetworkNames {
 
   /** On overlays, returns the IPv6 address that is paired with an IPv4 address. */
   partnerOf(address: string): string | undefined {
-    return this.#pair && pairedAddress(this.#pair.subnet, this.#pair.subnet6, address)
+    return this.#ofServices.partnerOf(address)
   }
 
   /** Hostnames do not count: a task may have its node's hostname, which other networks must still look up outside. */
   hasName(name: string): boolean {
-    return this.claims.get(name)?.some(({ rank }) => rank === Rank.NAME) === true
+    return this.claimsOf(name).some(({ rank }) => rank === Rank.NAME)
   }
 
-  #put(names: readonly string[], claim: NameClaim): void {
-    for (const given of names) {
-      const name = given.toLowerCase()
-      if (name === '') continue
-      const others = this.claims.get(name)
-      if (others === undefined) this.claims.set(name, [claim])
-      else others.push(claim)
-    }
-  }
-
-  #putPointer(address: string, name: string): void {
-    for (const each of [address, this.partnerOf(address)])
-      if (each !== undefined && !this.pointers.has(each)) this.pointers.set(each, name)
-  }
-
-  #addMember({ sandbox, endpoint, stack, confined }: LocalMember, clustered: ReadonlySet<string>): void {
+  #addMember({ sandbox, endpoint, stack, confined }: LocalMember): void {
     const isShared = endpoint.driver === 'overlay' || hasClusterAddresses(this.sources.network)
     const addresses = isShared ? [endpoint.address] : endpointAddresses(endpoint)
     const claim = { stack, confined, addresses, ttlS: BRIEF_TTL_S }
     // This node knows these names before the managers do.
-    this.#put([sandbox.hostname, shortId(sandbox.containerId)], { ...claim, rank: Rank.HOSTNAME_NOT_SERVING })
+    this.#ofMembers.put([sandbox.hostname, shortId(sandbox.containerId)], { ...claim, rank: Rank.HOSTNAME_NOT_SERVING })
     // The cluster's state tells which tasks are serving.
-    if (isShared && clustered.has(endpoint.address)) return
-    this.#put(namesOf(sandbox, endpoint.aliases), { ...claim, rank: Rank.NAME })
-    for (const address of addresses) this.#putPointer(address, sandbox.containerName)
+    if (isShared && endpointsAt(this.sources.endpoints, endpoint.address).length > 0) return
+    this.#ofMembers.put(namesOf(sandbox, endpoint.aliases), { ...claim, rank: Rank.NAME })
+    for (const address of addresses) this.#ofMembers.putPointer(address, sandbox.containerName)
   }
 
   #addService(service: NameSources['services'][number]): void {
     const { endpoints, newVips } = this.sources
     const { serviceId, stack, confined, virtualAddress: vip } = service
-    const addresses = backendsOf(endpoints).get(serviceId) ?? []
+    const addresses = backendsOf(endpoints, serviceId)
     const tasks = { rank: Rank.NAME, serviceId, stack, confined, addresses, ttlS: BRIEF_TTL_S }
     const names = [service.name, ...service.aliases]
     if (service.mode === 'vip' && vip !== undefined) {
       const replica = service.slotAddresses?.find(({ isName }) => isName)
       // The replica's address has the brief time to live, because the name returns to the VIP when the service grows.
-      if (replica !== undefined) this.#put(names, { ...tasks, addresses: [replica.address] })
-      else this.#put(names, { ...tasks, addresses: newVips.includes(vip) ? [] : [vip], ttlS: STABLE_TTL_S })
-      this.#putPointer(vip, service.name)
-    } else this.#put(names, tasks)
+      if (replica !== undefined) this.#ofServices.put(names, { ...tasks, addresses: [replica.address] })
+      else this.#ofServices.put(names, { ...tasks, addresses: newVips.includes(vip) ? [] : [vip], ttlS: STABLE_TTL_S })
+      this.#ofServices.putPointer(vip, service.name)
+    } else this.#ofServices.put(names, tasks)
     const namesOfTasks = names.map((name) => `tasks.${name}`)
-    this.#put(namesOfTasks, tasks)
+    this.#ofServices.put(namesOfTasks, tasks)
   }
+}
 
-  #addEndpoint(endpoint: Endpoints[number]): void {
-    const { name, stack, confined, serving, hostnames = [] } = endpoint
-    const address = addressPart(endpoint.address)
-    const claim = { stack, confined, addresses: [address], ttlS: BRIEF_TTL_S }
-    const aliases = serving && endpoint.serviceId === '' ? endpoint.aliases : []
-    this.#put([name, ...aliases], { ...claim, rank: serving ? Rank.NAME : Rank.HOSTNAME_NOT_SERVING })
-    this.#put([...hostnames, toComposeName(name, stack)], {
-      ...claim,
-      rank: serving ? Rank.HOSTNAME : Rank.HOSTNAME_NOT_SERVING,
-    })
-    this.#putPointer(address, name)
-  }
+function addEndpoint(index: NameIndex, endpoint: Endpoints[number]): void {
+  const { name, stack, confined, serving, hostnames = [] } = endpoint
+  const address = addressPart(endpoint.address)
+  const claim = { stack, confined, addresses: [address], ttlS: BRIEF_TTL_S }
+  const aliases = serving && endpoint.serviceId === '' ? endpoint.aliases : []
+  index.put([name, ...aliases], { ...claim, rank: serving ? Rank.NAME : Rank.HOSTNAME_NOT_SERVING })
+  index.put([...hostnames, toComposeName(name, stack)], {
+    ...claim,
+    rank: serving ? Rank.HOSTNAME : Rank.HOSTNAME_NOT_SERVING,
+  })
+  index.putPointer(address, name)
 }
 
 /** Returns the name that Docker Compose gives a task's container: `shop-db-1` for `shop_db.1.ID`. Otherwise ''. */

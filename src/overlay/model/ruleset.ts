@@ -87,11 +87,18 @@ interface ElementChanges {
   readonly additions: readonly RuleCommand[]
 }
 
+/** Returns the elements of `left` that `right` does not have, or has with another value. */
+function missingIn(left: ReadonlyMap<string, string>, right: ReadonlyMap<string, string>): readonly SetElement[] {
+  const missing: SetElement[] = []
+  left.forEach((value, key) => {
+    if (right.get(key) !== value) missing.push([key, value])
+  })
+  return sorted(missing)
+}
+
 function elementChanges(set: string, before: RuleSetObject | undefined, after: RuleSetObject): ElementChanges {
   const old = before?.elements ?? new Map<string, string>()
   const { declaration } = after
-  const missingIn = (left: ReadonlyMap<string, string>, right: ReadonlyMap<string, string>): readonly SetElement[] =>
-    sorted([...left].filter(([key, value]) => right.get(key) !== value))
   const command = (verb: 'add elements' | 'delete elements', elements: readonly SetElement[]): RuleCommand[] =>
     elements.length === 0 ? [] : [{ do: verb, set, declaration, elements }]
   return {
@@ -143,8 +150,8 @@ function needsWhole(before: Ruleset, after: Ruleset): boolean {
  * the differences. A change of one backend therefore costs the same with ten services as with ten thousand.
  */
 export function planChange(before: Ruleset | undefined, after: Ruleset): TableChange | undefined {
-  if (before === undefined || needsWhole(before, after)) return planWhole(after)
   if (before === after) return undefined
+  if (before === undefined || needsWhole(before, after)) return planWhole(after)
   const opening: RuleCommand[] = []
   const deletions: RuleCommand[] = []
   const rules: RuleCommand[] = []
@@ -183,7 +190,9 @@ export class RulesetBuilder {
   }
 
   set(name: string, declaration: string, keys: Iterable<string>): this {
-    this.#sets.set(name, { kind: 'set', declaration, elements: new Map([...keys].map((key) => [key, ''])) })
+    const elements = new Map<string, string>()
+    for (const key of keys) elements.set(key, '')
+    this.#sets.set(name, { kind: 'set', declaration, elements })
     return this
   }
 

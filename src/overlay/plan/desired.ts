@@ -1,10 +1,11 @@
 /** Computes the host's links and addresses from the model. */
 import type { ClusterNetworkState, NetworkDefinition } from '../contract.ts'
-import { addressPart, isIpv4Text, prefixLengthPart } from '../../shared/ipam/cidr.ts'
+import { addressPart, prefixLengthPart } from '../../shared/ipam/cidr.ts'
 import { isIpv6Text, pairedAddress, pairOf } from '../../shared/ipam/ipv6.ts'
 import { isHostGateway, parentName } from './driver-options.ts'
 import { wireguardPlan } from './encryption.ts'
-import { noEntries, ROUTER_ADDRESS, type Entries, type BridgePlan, type HostLinks, type TunnelPlan } from './links.ts'
+import { createEntryPlanner } from './entries.ts'
+import { ROUTER_ADDRESS, type Entries, type BridgePlan, type HostLinks, type TunnelPlan } from './links.ts'
 import { isEncrypted, isDefaultBridge, mtuOf, OPTION_BRIDGE_NAME, publishingEndpoint, type Model } from './model.ts'
 import {
   aliasOf,
@@ -13,11 +14,9 @@ import {
   macOfAddress,
   macOfTunnel,
   tunnelName,
-  WIREGUARD_LINK,
 } from '../model/names.ts'
-import { endpointsByNetwork, type Endpoints } from './network-endpoints.ts'
+import { endpointsOn, type Endpoints } from './cluster-groups.ts'
 import { RecordSet } from './record-set.ts'
-import { isSameData } from './same-data.ts'
 
 /** Returns this node's own entry among the peers. */
 export function selfPeer(cluster: ClusterNetworkState): ClusterNetworkState['peers'][number] | undefined {
@@ -95,12 +94,24 @@ function bridgePlan(model: Model, network: NetworkDefinition, published: boolean
   }
 }
 
+/** The part of the host's links that does not depend on the cluster's services and endpoints. */
+interface HostDevices extends Omit<HostLinks, 'entries' | 'wireguard'> {
+  readonly overlays: readonly NetworkDefinition[]
+  /** By network id. */
+  readonly entryPlanners: ReadonlyMap<string, (endpoints: Endpoints) => readonly Entries[]>
+}
+
 /** Returns all links and entries that the plane needs in the host's namespace. */
-export function desiredLinks(model: Model): HostLinks {
+export function desiredLinks(model: Model, devices = desiredDevices(model)): HostLinks {
+  const { overlays, entryPlanners, ...links } = devices
+  const entries = [...entryPlanners].flatMap(([networkId, plan]) => plan(endpointsOn(model.cluster, networkId)))
+  return { ...links, entries: new Set(entries), wireguard: wireguardPlan(model, overlays) }
+}
+
+export function desiredDevices(model: Model): HostDevices {
   const bridges = new Map<string, BridgePlan>()
   const tunnels = new Map<string, TunnelPlan>()
   const ports = new Map<string, string>()
-  const { forwards, tunnelForwards, neighbours } = noEntries()
   const published = publishedNetworks(model)
   for (const network of model.networks) {
     if (network.driver === 'bridge')
@@ -110,42 +121,23 @@ export function desiredLinks(model: Model): HostLinks {
   for (const network of overlays) {
     bridges.set(bridgeNameOf(model, network), bridgePlan(model, network, published.has(network.id)))
     tunnels.set(tunnelName(network.vni ?? 0), tunnelPlan(model, network))
-    if (model.cluster === undefined) continue
-    const remote = remoteEntries(model.cluster, network, bridgeNameOf(model, network))
-    forwards.include(remote.forwards)
-    tunnelForwards.include(remote.tunnelForwards)
-    neighbours.include(remote.neighbours)
   }
-  for (const sandbox of model.sandboxes) {
-    for (const endpoint of sandbox.endpoints) {
-      const network = findNetwork(model, endpoint.networkId)
-      if (endpoint.hostInterface === '' || network === undefined) continue
-      const bridge = bridgeNameOf(model, network)
-      ports.set(endpoint.hostInterface, bridge)
-      if (network.driver !== 'overlay') continue
-      const { macAddress } = endpoint
-      // After a failover, the address belongs to a task on another node, while the fenced container still exists here.
-      if (forwards.has({ link: tunnelName(network.vni ?? 0), macAddress })) continue
-      forwards.add({ link: endpoint.hostInterface, macAddress })
-      neighbours.add({ link: bridge, address: endpoint.address, macAddress })
-      if (endpoint.ipv6 !== undefined) neighbours.add({ link: bridge, address: endpoint.ipv6.address, macAddress })
-    }
+  const interfaces = model.sandboxes.flatMap(({ endpoints }) => endpoints).filter((each) => each.hostInterface !== '')
+  for (const { networkId, hostInterface } of interfaces) {
+    const network = findNetwork(model, networkId)
+    if (network !== undefined) ports.set(hostInterface, bridgeNameOf(model, network))
   }
+  const interfacesByNetwork = Map.groupBy(interfaces, ({ networkId }) => networkId)
+  const { nodeId = '', peers = [] } = model.cluster ?? {}
+  const toPlanner = (network: NetworkDefinition) =>
+    createEntryPlanner({ network, nodeId, peers }, interfacesByNetwork.get(network.id) ?? [])
+  const entryPlanners = new Map(overlays.map((network) => [network.id, toPlanner(network)]))
   const parents = new Map(
     model.networks
       .filter((network) => network.createsParent)
       .map((network) => [parentName(network), { alias: aliasOf(model.owner, 'parent') }]),
   )
-  return {
-    bridges,
-    tunnels,
-    parents,
-    ports,
-    forwards,
-    tunnelForwards,
-    neighbours,
-    wireguard: wireguardPlan(model, overlays),
-  }
+  return { bridges, tunnels, parents, ports, overlays, entryPlanners }
 }
 
 export function findNetwork(model: Model, id: string): NetworkDefinition | undefined {
@@ -176,57 +168,6 @@ function tunnelPlan(model: Model, network: NetworkDefinition): TunnelPlan {
     mtu: mtuOf(model, network),
     alias: aliasOf(model.owner, network.id),
   }
-}
-
-/** All that decides the remote entries of a network, besides its endpoints. */
-interface RemoteFacts {
-  readonly network: NetworkDefinition
-  readonly bridge: string
-  readonly cluster: Pick<ClusterNetworkState, 'nodeId' | 'peers'>
-}
-
-const remoteEntriesOf = new WeakMap<Endpoints, { readonly facts: RemoteFacts; readonly entries: Entries }>()
-
-function remoteEntries(cluster: ClusterNetworkState, network: NetworkDefinition, bridge: string): Entries {
-  const endpoints = endpointsByNetwork(cluster).get(network.id) ?? []
-  const facts = { network, bridge, cluster: { nodeId: cluster.nodeId, peers: cluster.peers } }
-  const known = remoteEntriesOf.get(endpoints)
-  const entries = known && isSameData(known.facts, facts) ? known.entries : planRemoteEntries(endpoints, facts)
-  remoteEntriesOf.set(endpoints, { facts, entries })
-  return entries
-}
-
-/**
- * Returns the entries for endpoints on other nodes: two forwarding entries and a neighbour each. On the ingress
- * network, the other nodes' gateways need them, too.
- */
-function planRemoteEntries(endpoints: Endpoints, { network, bridge, cluster }: RemoteFacts): Entries {
-  const tunnel = tunnelName(network.vni ?? 0)
-  const pair = network.ipv6 ? pairOf(network.subnets) : undefined
-  const others = cluster.peers.filter((peer) => peer.nodeId !== cluster.nodeId && isIpv4Text(peer.vtepAddress))
-  const vteps = new Map(others.map((peer) => [peer.nodeId, peer.vtepAddress]))
-  const entries = noEntries()
-  const add = (address: string, nodeId: string): void => {
-    const vtep = vteps.get(nodeId)
-    if (vtep === undefined) return
-    const macAddress = macOfAddress(address)
-    entries.forwards.add({ link: tunnel, macAddress })
-    entries.tunnelForwards.add({
-      link: tunnel,
-      macAddress,
-      vtep,
-      ...(isEncrypted(network) && { via: WIREGUARD_LINK }),
-    })
-    entries.neighbours.add({ link: bridge, address, macAddress })
-    const address6 = pair === undefined ? undefined : pairedAddress(pair.subnet, pair.subnet6, address)
-    if (address6 !== undefined) entries.neighbours.add({ link: bridge, address: address6, macAddress })
-  }
-  for (const endpoint of endpoints) add(addressPart(endpoint.address), endpoint.nodeId)
-  if (network.ingress) {
-    for (const peer of cluster.peers)
-      if (peer.ingressAddress !== undefined) add(addressPart(peer.ingressAddress), peer.nodeId)
-  }
-  return entries
 }
 
 /** Returns the IPv4 address of a cluster endpoint, and its IPv6 address if it has one. */

@@ -7,6 +7,7 @@ import type { KernelStep } from '../model/steps.ts'
 import { parseVlanName } from './driver-options.ts'
 import { type WireguardPlan } from './encryption.ts'
 import { RecordSet } from './record-set.ts'
+import { isSameData } from './same-data.ts'
 
 export interface BridgePlan {
   readonly macAddress: string
@@ -62,20 +63,37 @@ export interface Neighbour {
   readonly macAddress: string
 }
 
-/** The entries in the kernel's forwarding and neighbour tables. */
+/** Entries of the kernel's forwarding and neighbour tables. Of several entries with one key, the last counts. */
 export interface Entries {
+  readonly forwards: readonly Forward[]
+  readonly tunnelForwards: readonly TunnelForward[]
+  readonly neighbours: readonly Neighbour[]
+}
+
+interface EntryTables {
   readonly forwards: RecordSet<Forward>
   readonly tunnelForwards: RecordSet<TunnelForward, 'link' | 'macAddress'>
   readonly neighbours: RecordSet<Neighbour, 'link' | 'address'>
 }
 
-export const noEntries = (): Entries => ({
-  forwards: new RecordSet(['link', 'macAddress']),
-  tunnelForwards: new RecordSet(['link', 'macAddress']),
-  neighbours: new RecordSet(['link', 'address']),
-})
+/** Indexes entries by their keys, except for those on the omitted links. */
+export function toEntryTables(parts: Iterable<Entries>, omittedLinks: ReadonlySet<string> = new Set()): EntryTables {
+  const tables: EntryTables = {
+    forwards: new RecordSet(['link', 'macAddress']),
+    tunnelForwards: new RecordSet(['link', 'macAddress']),
+    neighbours: new RecordSet(['link', 'address']),
+  }
+  for (const { forwards, tunnelForwards, neighbours } of parts) {
+    for (const entry of forwards) if (!omittedLinks.has(entry.link)) tables.forwards.add(entry)
+    for (const entry of tunnelForwards) if (!omittedLinks.has(entry.link)) tables.tunnelForwards.add(entry)
+    for (const entry of neighbours) if (!omittedLinks.has(entry.link)) tables.neighbours.add(entry)
+  }
+  return tables
+}
 
-export interface HostLinks extends Entries {
+export interface HostLinks {
+  /** The entries, in parts that have no key in common. A part that two states share is not compared. */
+  readonly entries: ReadonlySet<Entries>
   readonly bridges: ReadonlyMap<string, BridgePlan>
   readonly tunnels: ReadonlyMap<string, TunnelPlan>
   readonly parents: ReadonlyMap<string, ParentPlan>
@@ -92,7 +110,7 @@ export const NO_LINKS: HostLinks = {
   tunnels: new Map(),
   parents: new Map(),
   ports: new Map(),
-  ...noEntries(),
+  entries: new Set(),
   wireguard: undefined,
 }
 
@@ -146,6 +164,7 @@ function parentSteps({ parents: before }: HostLinks, { parents: after }: HostLin
 }
 
 function bridgeSteps(name: string, before: BridgePlan | undefined, after: BridgePlan): KernelStep[] {
+  if (before === after) return []
   if (after.external) return externalBridgeSteps(name, before, after)
   const steps: KernelStep[] = []
   const { macAddress, mtu, alias } = after
@@ -364,51 +383,70 @@ export function planLinks(
   }
   const bridges = routedBridges(after)
   const isFound = [...before.bridges.values()].some(({ found }) => found)
-  if (isFound || JSON.stringify(bridges) !== JSON.stringify(routedBridges(before)))
-    links.push({ do: 'routing.set', bridges })
+  if (isFound || !isSameData(bridges, routedBridges(before))) links.push({ do: 'routing.set', bridges })
+  const { entries, retractions } = planEntries(before, after, removedLinks)
   return {
     removals,
     links,
-    entries: entryAdditions(before, after, removedLinks),
-    retractions: entryRemovals(before, after, removedLinks),
+    entries: [...entries, ...peerAdditions(before.wireguard, after.wireguard)],
+    retractions: [...retractions, ...peerRemovals(before.wireguard, after.wireguard)],
   }
 }
 
-function entryRemovals(before: HostLinks, after: HostLinks, removedLinks: ReadonlySet<string>): KernelStep[] {
+function planEntries(
+  before: HostLinks,
+  after: HostLinks,
+  removedLinks: ReadonlySet<string>,
+): Pick<LinkProgramme, 'entries' | 'retractions'> {
+  // A tunnel that is created again has lost all its entries, also those of unchanged parts.
+  const replacesTunnel = !removedLinks.isDisjointFrom(after.tunnels)
+  const unchanged = replacesTunnel ? new Set() : before.entries.intersection(after.entries)
+  const existing = toEntryTables(before.entries.difference(unchanged), removedLinks)
+  const desired = toEntryTables(after.entries.difference(unchanged))
+  return { entries: entryAdditions(existing, desired), retractions: entryRemovals(existing, desired) }
+}
+
+function entryRemovals(before: EntryTables, after: EntryTables): KernelStep[] {
   const steps: KernelStep[] = []
-  const linkRemains = ({ link }: Forward): boolean => !removedLinks.has(link)
-  for (const forward of before.forwards.difference(after.forwards).filter(linkRemains))
+  for (const forward of before.forwards.difference(after.forwards))
     steps.push({ do: 'forward.bridge.delete', ns: NS, ...forward, tolerate: GONE })
-  for (const forward of before.tunnelForwards.difference(after.tunnelForwards).filter(linkRemains))
+  for (const forward of before.tunnelForwards.difference(after.tunnelForwards))
     steps.push({ do: 'forward.tunnel.delete', ns: NS, ...forward, tolerate: GONE })
-  for (const { link, address } of before.neighbours.difference(after.neighbours).filter(linkRemains)) {
+  for (const { link, address } of before.neighbours.difference(after.neighbours)) {
     // When only the MAC address has changed, the entry was already replaced.
     if (!after.neighbours.has({ link, address }))
       steps.push({ do: 'neighbour.delete', ns: NS, link, address, tolerate: GONE })
   }
-  for (const [publicKey] of after.wireguard === undefined ? [] : peersMissing(before.wireguard, after.wireguard)) {
-    if (!after.wireguard?.peers.has(publicKey))
-      steps.push({ do: 'wireguard.peer.delete', name: WIREGUARD_LINK, publicKey })
-  }
   return steps
 }
 
-/** Returns the steps that add entries. All entries of a newly created link are written. */
-function entryAdditions(before: HostLinks, after: HostLinks, removedLinks: ReadonlySet<string>): KernelStep[] {
+function entryAdditions(before: EntryTables, after: EntryTables): KernelStep[] {
   const steps: KernelStep[] = []
-  const added = <T extends Forward, K extends keyof T>(desired: RecordSet<T, K>, old: RecordSet<T, K>): T[] =>
-    desired.difference(removedLinks.size === 0 ? old : old.filter(({ link }) => !removedLinks.has(link)))
-  for (const forward of added(after.forwards, before.forwards)) {
+  for (const forward of after.forwards.difference(before.forwards)) {
     // The port's namespace may have been removed in the meantime. The next audit handles that, and the other entries
     // must still be written.
     steps.push({ do: 'forward.bridge', ns: NS, ...forward, tolerate: ['ENODEV'] })
   }
-  for (const forward of added(after.tunnelForwards, before.tunnelForwards))
+  for (const forward of after.tunnelForwards.difference(before.tunnelForwards))
     steps.push({ do: 'forward.tunnel', ns: NS, ...forward })
-  for (const neighbour of added(after.neighbours, before.neighbours))
+  for (const neighbour of after.neighbours.difference(before.neighbours))
     steps.push({ do: 'neighbour.set', ns: NS, ...neighbour })
-  for (const [publicKey, address] of peersMissing(after.wireguard, before.wireguard)) {
-    steps.push({ do: 'wireguard.peer', name: WIREGUARD_LINK, publicKey, address, port: after.wireguard?.port ?? 0 })
-  }
   return steps
+}
+
+function peerAdditions(before: WireguardPlan | undefined, after: WireguardPlan | undefined): KernelStep[] {
+  if (after === undefined) return []
+  return peersMissing(after, before).map(([publicKey, address]) => ({
+    do: 'wireguard.peer',
+    name: WIREGUARD_LINK,
+    publicKey,
+    address,
+    port: after.port,
+  }))
+}
+
+function peerRemovals(before: WireguardPlan | undefined, after: WireguardPlan | undefined): KernelStep[] {
+  if (before === undefined || after === undefined) return []
+  const removed = [...before.peers.keys()].filter((publicKey) => !after.peers.has(publicKey))
+  return removed.map((publicKey) => ({ do: 'wireguard.peer.delete', name: WIREGUARD_LINK, publicKey }))
 }

@@ -3,7 +3,8 @@ import type { ObservedLink } from '../model/links.ts'
 import type { Observation } from '../model/steps.ts'
 import { isIpv6Text } from '../../shared/ipam/ipv6.ts'
 import { type WireguardPlan } from './encryption.ts'
-import { noEntries, ROUTER_ADDRESS, type BridgePlan, type Entries, type HostLinks, type TunnelPlan } from './links.ts'
+import { ROUTER_ADDRESS } from './links.ts'
+import type { BridgePlan, Entries, Forward, HostLinks, Neighbour, TunnelForward, TunnelPlan } from './links.ts'
 
 /** Returns the alias of a link. A link that is down counts as incomplete. */
 const aliasIfUp = (link: ObservedLink): string => (link.up ? link.alias : '')
@@ -47,7 +48,7 @@ export function linksOf(observation: Observation, isOurs: (link: ObservedLink) =
     tunnels,
     parents: new Map(parents.map((link) => [link.name, { alias: isOurs(link) ? link.alias : '' }])),
     ports,
-    ...entriesOf(observation, { bridges, tunnels, ports }, nameOf),
+    entries: new Set([entriesOf(observation, { bridges, tunnels, ports }, nameOf)]),
     wireguard: wireguardOf(observation, ours),
   }
 }
@@ -65,7 +66,9 @@ function entriesOf(
   ours: Pick<HostLinks, 'bridges' | 'tunnels' | 'ports'>,
   nameOf: (index: number) => string,
 ): Entries {
-  const { forwards, tunnelForwards, neighbours } = noEntries()
+  const forwards: Forward[] = []
+  const tunnelForwards: TunnelForward[] = []
+  const neighbours: Neighbour[] = []
   const macs = new Map(observation.links.map((link) => [link.index, link.macAddress]))
   for (const entry of observation.forwards) {
     const link = nameOf(entry.index)
@@ -77,19 +80,19 @@ function entriesOf(
     )
       continue
     if (ours.tunnels.has(link) && entry.self && entry.destination !== '')
-      tunnelForwards.add({
+      tunnelForwards.push({
         link,
         macAddress: entry.macAddress,
         vtep: entry.destination,
         ...(entry.via !== 0 && { via: nameOf(entry.via) }),
       })
     else if ((ours.tunnels.has(link) || ours.ports.has(link)) && !entry.self)
-      forwards.add({ link, macAddress: entry.macAddress })
+      forwards.push({ link, macAddress: entry.macAddress })
   }
   for (const entry of observation.neighbours) {
     const link = nameOf(entry.index)
     if (entry.permanent && ours.bridges.has(link) && entry.destination !== '' && !entry.macAddress.startsWith('33:33'))
-      neighbours.add({ link, address: entry.destination, macAddress: entry.macAddress })
+      neighbours.push({ link, address: entry.destination, macAddress: entry.macAddress })
   }
   return { forwards, tunnelForwards, neighbours }
 }

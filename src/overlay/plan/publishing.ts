@@ -1,4 +1,5 @@
 /** Decides how clients reach the published ports of a container, and how linked containers reach its exposed ports. */
+import { memoize } from '../../shared/base/memoize.ts'
 import { OVERLAY_SOURCE } from '../../shared/networks/overlay-source.ts'
 import type { NetworkDefinition, HostPortBinding } from '../contract.ts'
 import { addressPart, familyOf, Prefix, type Family } from '../../shared/ipam/index.ts'
@@ -72,11 +73,16 @@ export function passagesOf(model: Model, linkOf: (endpoint: EndpointRecord) => s
   )
 }
 
+/** Leaves out invalid subnets. */
+const normalizeSubnets = memoize((subnets: readonly string[]) =>
+  subnets.flatMap((subnet) => Prefix.parse(subnet)?.text ?? []),
+)
+
 /** Returns what the rules need to find clients of published ports that have an address of the container's overlays. */
 export function hiddenSources({ cluster, sandboxes }: Model, family: Family): HiddenSources {
   const neighbours = new Map<string, string[]>()
   const add = (target: string, subnets: readonly string[]): void => {
-    for (const { text } of subnets.flatMap((subnet) => Prefix.parse(subnet) ?? []))
+    for (const text of normalizeSubnets(subnets))
       if (familyOf(text) === family && neighbours.get(text)?.push(target) === undefined) neighbours.set(text, [target])
   }
   const networks = cluster?.networks ?? []

@@ -32,7 +32,7 @@ import {
   type SandboxRecord,
 } from './model.ts'
 import { directAccess, hiddenSources, passagesOf } from './publishing.ts'
-import { backendsOf, endpointsByNetwork } from './network-endpoints.ts'
+import { backendsOf, endpointsOn, servicesOn } from './cluster-groups.ts'
 import { addressWithin } from './host-addresses.ts'
 
 /** Returns the subnets of an overlay. Other drivers have none. */
@@ -68,17 +68,15 @@ export function meshPorts(model: Model): readonly RulesMeshPort[] {
   const { cluster } = model
   const ingress = overlaysInUse(model).find((network) => network.ingress)
   if (cluster === undefined || ingress === undefined) return []
-  const backends = backendsOf(endpointsByNetwork(cluster).get(ingress.id))
-  return cluster.services
-    .filter((service) => service.networkId === ingress.id)
-    .flatMap((service) => {
-      const addresses = backends.get(service.serviceId) ?? []
-      return service.ports.flatMap((port): readonly RulesMeshPort[] => {
-        if (port.hostAddress === undefined) return [{ ...port, backends: addresses }]
-        const hostAddress = addressWithin(port.hostAddress, model.hostAddresses ?? [])
-        return hostAddress === undefined ? [] : [{ ...port, hostAddress, backends: addresses }]
-      })
+  const endpoints = endpointsOn(cluster, ingress.id)
+  return servicesOn(cluster, ingress.id).flatMap((service) => {
+    const addresses = backendsOf(endpoints, service.serviceId)
+    return service.ports.flatMap((port): readonly RulesMeshPort[] => {
+      if (port.hostAddress === undefined) return [{ ...port, backends: addresses }]
+      const hostAddress = addressWithin(port.hostAddress, model.hostAddresses ?? [])
+      return hostAddress === undefined ? [] : [{ ...port, hostAddress, backends: addresses }]
     })
+  })
 }
 
 export function hostRulesInput(model: Model): HostRulesInput {

@@ -12,3 +12,7 @@ export function isSameData(left: unknown, right: unknown): boolean {
 /** Other objects, such as maps, hide their content from `for…in`. They count as different. */
 const isPlainObject = (value: unknown): value is Readonly<Record<string, unknown>> =>
   typeof value === 'object' && value !== null && Object.getPrototypeOf(value) === Object.prototype
+
+/** Returns the earlier value if the later one equals it, so that results which are cached with it remain in use. */
+export const keepIfSame = <T>(earlier: T | undefined, later: T): T =>
+  earlier !== undefined && isSameData(earlier, later) ? earlier : later

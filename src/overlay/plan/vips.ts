@@ -1,10 +1,9 @@
 /** Provides the VIPs that a container sees. The rules of each VIP are created once and shared by all containers. */
-import type { ClusterNetworkState } from '../contract.ts'
+import type { ClusterNetworkState, NetworkDefinition } from '../contract.ts'
 import { pairedAddress, pairOf, type SubnetPair } from '../../shared/ipam/ipv6.ts'
 import { balanceRules } from '../rules/balance.ts'
 import type { RulesVip } from '../rules/container.ts'
-import { RecordSet } from './record-set.ts'
-import { backendsOf, endpointsByAddress, endpointsByNetwork, type Endpoints } from './network-endpoints.ts'
+import { backendsOf, endpointsAt, endpointsOn, groupServices, type Endpoints, type Services } from './cluster-groups.ts'
 import { isSameData } from './same-data.ts'
 
 /** VIPs for IPv4, and for IPv6 where the network has it. */
@@ -15,7 +14,6 @@ interface Vips {
 
 /** An address whose new connections go to one of the backends. Without backends, they are refused. */
 interface Target extends Omit<RulesVip, 'chain'> {
-  readonly networkId: string
   readonly backends: readonly string[]
 }
 
@@ -25,10 +23,18 @@ interface VipRules {
   readonly vip6: RulesVip | undefined
 }
 
-type RulesByVip = RecordSet<
-  { networkId: string; virtualAddress: string; known: VipRules },
-  'networkId' | 'virtualAddress'
->
+/** All that decides the VIPs of a network. */
+interface VipSources {
+  readonly network: NetworkDefinition | undefined
+  readonly services: Services
+  readonly endpoints: Endpoints
+}
+
+interface NetworkVips extends Vips {
+  readonly sources: VipSources
+  /** Rules by VIP. They are kept while the backends do not change, so that equal rules are the same object. */
+  readonly rules: ReadonlyMap<string, VipRules>
+}
 
 const NO_VIPS: Vips = { vips: [], vips6: [] }
 
@@ -36,11 +42,9 @@ const byAddress = (left: RulesVip, right: RulesVip): number => (left.address < r
 
 export class VipTable {
   #cluster: ClusterNetworkState | undefined
-  #byNetwork = new Map<string, Vips>()
+  #byNetwork = new Map<string, NetworkVips>()
   /** Cached results of `of` for the current state, so that containers on the same networks share one list. */
   readonly #lists = new Map<string, Vips>()
-  /** Rules by VIP. They are kept while the backends do not change, so that equal rules are the same object. */
-  #rules: RulesByVip = new RecordSet(['networkId', 'virtualAddress'])
 
   /** Returns the VIPs of these networks, in the order of the networks and then by address. */
   of(cluster: ClusterNetworkState | undefined, networkIds: readonly string[]): Vips {
@@ -56,54 +60,48 @@ export class VipTable {
   }
 
   #rebuild(cluster: ClusterNetworkState): void {
-    const endpoints = endpointsByNetwork(cluster)
-    const pairs = new Map(
-      [...cluster.networks, ...(cluster.templates ?? [])].map((network) => [
-        network.id,
-        network.ipv6 ? pairOf(network.subnets) : undefined,
-      ]),
-    )
-    const found = new Map<string, VipRules[]>()
-    const rules: RulesByVip = new RecordSet(['networkId', 'virtualAddress'])
-    const targets = cluster.services.flatMap((service) => listTargets(service, endpoints.get(service.networkId)))
-    for (const target of targets) {
-      const { networkId, address: virtualAddress } = target
-      const before = this.#rules.get({ networkId, virtualAddress })?.known
-      const known = before && isSameData(before.target, target) ? before : vipRules(target, pairs.get(networkId))
-      rules.add({ networkId, virtualAddress, known })
-      const others = found.get(networkId)
-      if (others === undefined) found.set(networkId, [known])
-      else others.push(known)
+    const before = this.#byNetwork
+    this.#byNetwork = new Map()
+    const networks = new Map([...cluster.networks, ...(cluster.templates ?? [])].map((each) => [each.id, each]))
+    for (const [id, services] of groupServices(cluster)) {
+      const sources = { network: networks.get(id), services, endpoints: endpointsOn(cluster, id) }
+      const known = before.get(id)
+      this.#byNetwork.set(id, known && isSameData(known.sources, sources) ? known : planNetwork(sources, known))
     }
-    this.#byNetwork = new Map(
-      [...found].map(([id, each]) => [
-        id,
-        {
-          vips: each.map(({ vip }) => vip).sort(byAddress),
-          vips6: each.flatMap(({ vip6 }) => vip6 ?? []).sort(byAddress),
-        },
-      ]),
-    )
     this.#cluster = cluster
     this.#lists.clear()
-    this.#rules = rules
+  }
+}
+
+function planNetwork(sources: VipSources, before: NetworkVips | undefined): NetworkVips {
+  const { network, services, endpoints } = sources
+  const pair = network?.ipv6 === true ? pairOf(network.subnets) : undefined
+  const targets = services.flatMap((service) => listTargets(service, endpoints))
+  const rules = targets.map((target) => {
+    const known = before?.rules.get(target.address)
+    return known && isSameData(known.target, target) ? known : vipRules(target, pair)
+  })
+  return {
+    sources,
+    rules: new Map(rules.map((each) => [each.target.address, each])),
+    vips: rules.map(({ vip }) => vip).sort(byAddress),
+    vips6: rules.flatMap(({ vip6 }) => vip6 ?? []).sort(byAddress),
   }
 }
 
 /** Returns the service's VIP, and the addresses of its slots at which no replica takes new connections. */
-function listTargets(service: ClusterNetworkState['services'][number], endpoints: Endpoints = []): readonly Target[] {
-  const { mode, virtualAddress = '', serviceId, networkId, slotAddresses = [] } = service
-  const backends = backendsOf(endpoints).get(serviceId) ?? []
+function listTargets(service: Services[number], endpoints: Endpoints): readonly Target[] {
+  const { mode, virtualAddress = '', serviceId, slotAddresses = [] } = service
+  const backends = backendsOf(endpoints, serviceId)
   const targets: Target[] = []
-  if (mode === 'vip' && virtualAddress !== '') targets.push({ networkId, address: virtualAddress, backends })
+  if (mode === 'vip' && virtualAddress !== '') targets.push({ address: virtualAddress, backends })
   for (const { address, leadsToService } of slotAddresses) {
-    const replica = endpointsByAddress(endpoints).get(address)
+    const replica = endpointsAt(endpoints, address).at(-1)
     // A replica that is not ready may need the calls of its peers to become so.
     if (replica?.serving === true || replica?.isRunning === true) continue
     const substitutes = leadsToService ? backends : []
     const isVacant = replica === undefined || replica.isIdle === true
-    if (isVacant || substitutes.length > 0)
-      targets.push({ networkId, address, backends: substitutes, isSlotAddress: true })
+    if (isVacant || substitutes.length > 0) targets.push({ address, backends: substitutes, isSlotAddress: true })
   }
   return targets
 }

@@ -2,7 +2,7 @@
  * Writes small files atomically: to a temporary file in the same directory, which is synced and renamed. A reader never
  * sees half a file.
  */
-import { closeSync, fsyncSync, openSync, readdirSync, renameSync, unlinkSync, writeFileSync } from 'node:fs'
+import { closeSync, fsyncSync, openSync, readdirSync, renameSync, unlinkSync, writeFileSync, writevSync } from 'node:fs'
 import { open, readFile, rename, unlink } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { bestEffort, bestEffortSync } from './best-effort.ts'
@@ -74,7 +74,7 @@ export async function syncDirectory(directory: string): Promise<void> {
  */
 export function writeDurablySync(
   path: string,
-  content: string | Uint8Array,
+  content: Content,
   options: { readonly mode?: number; readonly synced?: boolean } = {},
 ): void {
   const { mode = 0o600, synced = true } = options
@@ -96,10 +96,21 @@ export function writeDurablySync(
   }
 }
 
-function writeWhole(path: string, content: string | Uint8Array, mode: number, synced: boolean): void {
+/** A list of chunks is written without being copied into one buffer. */
+type Content = string | Uint8Array | readonly Uint8Array[]
+
+function writeChunks(file: number, chunks: readonly Uint8Array[]): void {
+  const totalBytes = chunks.reduce((sum, chunk) => sum + chunk.length, 0)
+  const writtenBytes = writevSync(file, chunks)
+  // A short write, as on a full disk, reports no error. Writing the rest does.
+  if (writtenBytes < totalBytes) writeFileSync(file, Buffer.concat(chunks).subarray(writtenBytes))
+}
+
+function writeWhole(path: string, content: Content, mode: number, synced: boolean): void {
   const file = openSync(path, 'w', mode)
   try {
-    writeFileSync(file, content)
+    if (typeof content === 'string' || content instanceof Uint8Array) writeFileSync(file, content)
+    else writeChunks(file, content)
     if (synced) fsyncSync(file)
   } finally {
     closeSync(file)

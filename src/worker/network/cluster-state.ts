@@ -1,6 +1,7 @@
 /** Converts assignments to the state that the data plane and the HTTP proxy must have. Pure. */
-import { OwnName, type TaskEndpoint } from '../../../proto/gen/dispatcher.ts'
+import { OwnName, type NodePeer, type ServiceEndpoint, type TaskEndpoint } from '../../../proto/gen/dispatcher.ts'
 import { PortProtocol, ResolutionMode, type Network, type PortConfig } from '../../../proto/gen/objects.ts'
+import { memoize } from '../../shared/base/memoize.ts'
 import { networkPluginOf } from '../../shared/service-spec/plugin-names.ts'
 import type { HttpAssignment, HttpEndpoint } from '../../ingress/contract.ts'
 import type {
@@ -39,45 +40,53 @@ export function clusterState(items: AssignedItems, facts: NodeNetworkFacts): Clu
     ...facts,
     ...(listeners && { proxyPorts: [listeners.httpPort, listeners.httpsPort] }),
     ...(listeners?.proxyProtocolFrom && { balancers: listeners.proxyProtocolFrom.ranges }),
-    networks: overlays.map(definition),
+    networks: overlays.map(toOverlay),
     overlaySubnets: [...items.overlaySubnets.values()].flatMap(({ subnets }) => subnets),
     ...(templates.length > 0 && { templates: templates.map(template) }),
     ...(nodes.length > 0 && { nodes }),
-    peers: [...items.peers.values()].map((peer) => ({
-      nodeId: peer.nodeId,
-      vtepAddress: peer.vtepAddress,
-      ordinal: peer.ordinal,
-      ...(peer.ingressAddress === '' ? {} : { ingressAddress: peer.ingressAddress }),
-      ...(peer.tunnelKey === '' ? {} : { tunnelKey: peer.tunnelKey }),
-    })),
-    services: [...items.services.values()].map((service) => ({
-      serviceId: service.serviceId,
-      networkId: service.networkId,
-      name: service.name,
-      aliases: service.aliases,
-      stack: service.stack,
-      ...(service.confined && { confined: true }),
-      ...(service.ownName !== undefined && {
-        ownName: service.ownName === OwnName.ALWAYS ? 'always' : 'until-serving',
-      }),
-      mode: service.mode === ResolutionMode.DNSRR ? 'dnsrr' : 'vip',
-      ...(service.virtualAddress === '' ? {} : { virtualAddress: withoutPrefixLength(service.virtualAddress) }),
-      ports: service.ports.map(meshPort),
-      ...(service.slotAddresses.length > 0 && {
-        slotAddresses: service.slotAddresses.map((each) => ({ ...each, address: withoutPrefixLength(each.address) })),
-      }),
-    })),
+    peers: [...items.peers.values()].map(toPeer),
+    services: [...items.services.values()].map(toService),
     endpoints: withFallback([...items.endpoints.values()]),
   }
 }
+
+// An unchanged item gives the same object again, which the data plane need not compare.
+const toOverlay = memoize(definition)
+
+const toPeer = memoize((peer: NodePeer): ClusterNetworkState['peers'][number] => ({
+  nodeId: peer.nodeId,
+  vtepAddress: peer.vtepAddress,
+  ordinal: peer.ordinal,
+  ...(peer.ingressAddress === '' ? {} : { ingressAddress: peer.ingressAddress }),
+  ...(peer.tunnelKey === '' ? {} : { tunnelKey: peer.tunnelKey }),
+}))
+
+const toService = memoize((service: ServiceEndpoint): ClusterNetworkState['services'][number] => ({
+  serviceId: service.serviceId,
+  networkId: service.networkId,
+  name: service.name,
+  aliases: service.aliases,
+  stack: service.stack,
+  ...(service.confined && { confined: true }),
+  ...(service.ownName !== undefined && {
+    ownName: service.ownName === OwnName.ALWAYS ? 'always' : 'until-serving',
+  }),
+  mode: service.mode === ResolutionMode.DNSRR ? 'dnsrr' : 'vip',
+  ...(service.virtualAddress === '' ? {} : { virtualAddress: withoutPrefixLength(service.virtualAddress) }),
+  ports: service.ports.map(meshPort),
+  ...(service.slotAddresses.length > 0 && {
+    slotAddresses: service.slotAddresses.map((each) => ({ ...each, address: withoutPrefixLength(each.address) })),
+  }),
+}))
 
 /**
  * Lets the running tasks of a service serve while none of them is ready. The members of a cluster become healthy only
  * once they reach each other.
  */
 function withFallback(endpoints: readonly TaskEndpoint[]): readonly TaskEndpoint[] {
-  if (!endpoints.some(({ isRunning }) => isRunning)) return endpoints
-  const served = new Set(endpoints.filter(({ serving }) => serving).map(keyOf))
+  const affected = new Set(endpoints.filter(({ isRunning }) => isRunning).map(({ serviceId }) => serviceId))
+  if (affected.size === 0) return endpoints
+  const served = new Set(endpoints.filter(({ serving, serviceId }) => serving && affected.has(serviceId)).map(keyOf))
   return endpoints.map((each) => (each.isRunning && !served.has(keyOf(each)) ? { ...each, serving: true } : each))
 }
 
@@ -207,15 +216,12 @@ export function httpAssignment(items: AssignedItems, silentNodes: ReadonlySet<st
   const [listeners] = items.httpListeners.values()
   if (listeners === undefined) return undefined
   const endpoints = new Map(items.httpServices.keys().map((id): [string, HttpEndpoint[]] => [id, []]))
-  const isLeftOut = createLeftOutCheck(items.endpoints.values(), silentNodes)
-  for (const endpoint of items.endpoints.values()) {
-    const { serviceId, taskId, networkId, name, address, serving, version } = endpoint
-    if (serving && !isLeftOut(endpoint) && items.networks.get(networkId)?.spec?.ingress === true)
-      endpoints
-        .get(serviceId)
-        ?.push({ name, taskId, version, address: withoutPrefixLength(address), isOnOverlay: true })
-  }
-  const replaced = items.endpoints.values().filter(({ isReplaced }) => isReplaced)
+  const ingress = items.networks.values().find(({ spec }) => spec?.ingress)
+  const onIngress = [...items.endpoints.values()].filter(({ networkId }) => networkId === ingress?.id)
+  const isLeftOut = createLeftOutCheck(onIngress, silentNodes)
+  for (const endpoint of onIngress)
+    if (endpoint.serving && !isLeftOut(endpoint)) endpoints.get(endpoint.serviceId)?.push(toHttpEndpoint(endpoint))
+  const replaced = onIngress.filter(({ isReplaced }) => isReplaced)
   return {
     listeners,
     endpoints,
@@ -225,6 +231,14 @@ export function httpAssignment(items: AssignedItems, silentNodes: ReadonlySet<st
     challenges: [...items.httpChallenges.values()],
   }
 }
+
+const toHttpEndpoint = memoize(({ name, taskId, version, address }: TaskEndpoint): HttpEndpoint => ({
+  name,
+  taskId,
+  version,
+  address: withoutPrefixLength(address),
+  isOnOverlay: true,
+}))
 
 /**
  * Returns whether a task of a service that scales to zero has become ready. Requests may be waiting for it, so the

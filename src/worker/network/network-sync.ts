@@ -14,8 +14,8 @@ import { PeerWatch } from './peer-watch.ts'
 export type ClusterPlane = Pick<NetworkPlane, 'applyCluster' | 'onProgrammed' | 'reaches'>
 
 /**
- * A state costs time for each endpoint, however little has changed, and each start of a task changes it on all
- * nodes. So a pause follows each state, and the changes in it are merged.
+ * The more endpoints a node knows, the more often they change, and the larger is the file that each state is stored in.
+ * So a pause follows each state, and the changes in it are merged.
  */
 const PAUSE_PER_ENDPOINT_MS = 0.5
 /** The data plane merges changes for this long by itself. */

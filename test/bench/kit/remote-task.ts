@@ -94,7 +94,14 @@ async function scale(manager: TestHost, service: number, Replicas: number): Prom
 async function untilKnown(workers: readonly TestHost[], count: number): Promise<void> {
   const command = ['sh', '-c', 'ip neighbour show nud permanent | grep "^10\\.1..\\." | wc -l']
   for (const { name, host } of workers)
-    await eventually(`${count} tasks on ${name}`, async () => Number(await host.run(command)) === count, SETUP_LIMIT_MS)
+    await eventually(
+      `${count} tasks on ${name}`,
+      async () => {
+        assert.equal(Number(await host.run(command)), count)
+        return true
+      },
+      SETUP_LIMIT_MS,
+    )
 }
 
 /** Returns the median CPU time of each process, in periods that begin with `action`. */

@@ -8,6 +8,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import fc from 'fast-check'
+import { encodeCluster } from '../../../src/overlay/cluster-json.ts'
 import { ContainerProgrammer } from '../../../src/overlay/container-programmer.ts'
 import type { ClusterNetworkState, NetworkDefinition } from '../../../src/overlay/contract.ts'
 import { NameTable } from '../../../src/overlay/dns/names.ts'
@@ -17,17 +18,21 @@ import type { KernelStep } from '../../../src/overlay/model/steps.ts'
 import { ContainerTablePlanner } from '../../../src/overlay/plan/container-tables.ts'
 import { desiredLinks } from '../../../src/overlay/plan/desired.ts'
 import { findPossibleClients } from '../../../src/overlay/plan/flows.ts'
+import { HostPlanner, planBridgeTable, planIpTables } from '../../../src/overlay/plan/host-plan.ts'
 import { NO_LINKS, planLinks } from '../../../src/overlay/plan/links.ts'
 import type { EndpointRecord, Model, SandboxRecord } from '../../../src/overlay/plan/model.ts'
-import { keepUnchangedLists } from '../../../src/overlay/plan/network-endpoints.ts'
-import { hostRulesInput } from '../../../src/overlay/plan/rules-input.ts'
+import { shareUnchanged } from '../../../src/overlay/plan/cluster-groups.ts'
+import { isSameData } from '../../../src/overlay/plan/same-data.ts'
 import { PlaneState } from '../../../src/overlay/plane-state.ts'
 import { openPlaneStore } from '../../../src/overlay/store.ts'
 
 const INGRESS = 0
 const WITH_IPV6 = 2
 const NETWORKS = [INGRESS, 1, WITH_IPV6]
-const TASKS = [0, 1, 2, 3]
+const TASKS = [0, 1, 2, 3, 4]
+/** The last byte of each task's addresses. They lie in three blocks, and the last task claims those of the first. */
+const HOSTS = [10, 11, 40, 70, 10]
+const addressOf = (task: number, net: number): string => `10.0.${net}.${HOSTS[task]}`
 const SERVICES = [0, 1]
 const CONTAINERS = [0, 1, 2]
 
@@ -42,7 +47,7 @@ const FACTS = [
   ]),
   ...TASKS.flatMap((task) => [`task ${task} moved`, `task ${task} confined`]),
   ...CONTAINERS.flatMap((container) => [`container ${container} resolves`, `container ${container} routes`]),
-  ...['third node', 'other VTEPs', 'alias'],
+  ...['third node', 'other VTEPs', 'alias', 'slots', 'jumbo frames', 'port held', 'new session'],
 ]
 
 function toNetwork(net: number): NetworkDefinition {
@@ -62,6 +67,9 @@ const toServices = (facts: Facts, net: number): ClusterNetworkState['services'] 
     aliases: facts.has('alias') ? ['alias'] : [],
     mode: 'vip',
     virtualAddress: `10.0.${net}.20${service}`,
+    slotAddresses: facts.has('slots')
+      ? [{ address: addressOf(service, net), isName: service === 0, leadsToService: service === 1 }]
+      : [],
     ports: net === INGRESS ? [{ protocol: 'tcp', publishedPort: 80 + service, targetPort: 80 }] : [],
   }))
 
@@ -71,7 +79,8 @@ const toEndpoints = (facts: Facts, net: number): ClusterNetworkState['endpoints'
     networkId: `net${net}`,
     serviceId: `s${task % SERVICES.length}`,
     nodeId: facts.has(`task ${task} moved`) ? 'n3' : `n${task === 0 ? 1 : 2}`,
-    address: `10.0.${net}.1${task}/24`,
+    address: `${addressOf(task, net)}/24`,
+    otherSubnets: net === INGRESS ? ['10.0.1.0/24'] : [],
     name: `t${task}`,
     aliases: [],
     serving: facts.has(`task ${task} serves ${net}`),
@@ -102,8 +111,8 @@ const toInterface = (container: number, net: number): EndpointRecord => ({
   endpointId: `${container}-${net}`,
   interfaceName: `eth${net}`,
   hostInterface: `veth${container}-${net}`,
-  address: `10.0.${net}.1${container}`,
-  macAddress: macOfAddress(`10.0.${net}.1${container}`),
+  address: addressOf(container, net),
+  macAddress: macOfAddress(addressOf(container, net)),
   gateway: net === INGRESS ? '' : `10.0.${net}.1`,
   ingress: net === INGRESS,
 })
@@ -134,8 +143,7 @@ class Node {
     },
   })
 
-  async program(model: Model): Promise<void> {
-    const links = desiredLinks(model)
+  async program(model: Model, links = desiredLinks(model)): Promise<void> {
     const { removals, entries, retractions } = planLinks(this.#links, links)
     this.#links = links
     for (const step of [...removals, ...entries, ...retractions]) this.#run(step)
@@ -184,7 +192,7 @@ function askAll(names: NameTable, { sandboxes }: Model): unknown {
   const asked = ['alias', 'host', 's0', 's1', 'tasks.s0', 't0', 't3', 'c0', 'c1']
   return sandboxes.map((sandbox) => ({
     responses: asked.map((name) => [names.lookup(sandbox, name), names.isPrivate(name)]),
-    pointers: TASKS.map((task) => names.pointer(sandbox, `10.0.1.1${task}`)),
+    pointers: TASKS.map((task) => names.pointer(sandbox, addressOf(task, 1))),
   }))
 }
 
@@ -195,22 +203,62 @@ function createState(): PlaneState {
   const store = { ...stored, tunnelKeys: () => keys, saveSandbox: () => undefined }
   const state = new PlaneState(store, { owner: 'me', defaultMtu: 1500, neighbourTableSize: 1024, directRouting: false })
   rmSync(directory, { recursive: true })
-  state.heldMeshPorts.add({ protocol: 'tcp', publishedPort: 80 })
   return state
 }
 
+/** As in a worker, an unchanged endpoint remains the same object, except in a new session. */
+function toNextCluster(before: ClusterNetworkState | undefined, facts: Facts): ClusterNetworkState {
+  const cluster = toCluster(facts)
+  const known = facts.has('new session') ? [] : (before?.endpoints ?? [])
+  const endpoints = cluster.endpoints.map((endpoint) => known.find((old) => isSameData(old, endpoint)) ?? endpoint)
+  return { ...cluster, endpoints }
+}
+
 function advance(state: PlaneState, facts: Facts): Model {
-  const next = toCluster(facts)
-  keepUnchangedLists(state.cluster, next)
+  const next = shareUnchanged(state.cluster, toNextCluster(state.cluster, facts))
+  // Another MTU replaces the tunnels, which lose their entries.
+  state.pathMtu = facts.has('jumbo frames') ? 9000 : 1500
+  state.heldMeshPorts[facts.has('port held') ? 'add' : 'delete']({ protocol: 'tcp', publishedPort: 80 })
   state.noteEndedEndpoints(state.cluster, next, 0)
   state.setCluster(next)
   for (const id of CONTAINERS) state.putSandbox(toSandbox(facts, id))
   return state.model()
 }
 
+/** Derives from the facts alone where each address must lead: to the last other node that claims it, or else here. */
+function checkDestinations({ objects }: Node, facts: Facts): void {
+  const others = toCluster(facts).peers.slice(1)
+  const paths = [...objects.keys()].filter((path) => !path.startsWith('/ns/'))
+  for (const net of NETWORKS) {
+    const containers = CONTAINERS.filter((container) => facts.has(`container ${container} on ${net}`))
+    if (containers.length === 0 && net !== INGRESS) continue
+    const tunnel = `vx${toNetwork(net).vni}`
+    for (const address of TASKS.map((task) => addressOf(task, net))) {
+      const claims = toEndpoints(facts, net).filter((endpoint) => endpoint.address === `${address}/24`)
+      const peer = claims.flatMap(({ nodeId }) => others.filter((other) => other.nodeId === nodeId)).at(-1)
+      const ports = containers.map((id) => toInterface(id, net)).filter((each) => each.address === address)
+      const expected = peer ? [tunnel, `${tunnel} ${peer.vtepAddress}`] : ports.map((each) => each.hostInterface)
+      const suffix = ` ${macOfAddress(address)}`
+      const found = paths.filter((path) => path.endsWith(suffix)).map((path) => path.replace(suffix, ''))
+      assert.deepEqual(found.sort(), expected, address)
+    }
+  }
+}
+
+/** The file may order the endpoints differently, except those with the same address. */
+function checkStored(cluster: ClusterNetworkState, expected: ClusterNetworkState): void {
+  const stored = JSON.parse(Buffer.concat(encodeCluster(cluster)).toString()) as ClusterNetworkState
+  const byAddress = (state: ClusterNetworkState) => ({
+    ...state,
+    endpoints: Object.groupBy(state.endpoints, ({ address }) => address),
+  })
+  assert.deepEqual(byAddress(stored), byAddress(expected))
+}
+
 async function checkHistory(first: readonly string[], changes: readonly (readonly string[])[]): Promise<void> {
   const state = createState()
   const node = new Node()
+  const planner = new HostPlanner()
   let facts = new Set<string>()
   let everLive = new Set<string>()
   for (const change of [first, ...changes]) {
@@ -219,10 +267,13 @@ async function checkHistory(first: readonly string[], changes: readonly (readonl
     // No cache knows the objects of this copy.
     const copy = { ...model, cluster: toCluster(facts) }
     const fresh = new Node()
-    await node.program(model)
+    const { links, ...tables } = planner.describe(model)
+    await node.program(model, links)
     await fresh.program(copy)
     assert.deepEqual(node.objects, fresh.objects)
-    assert.deepEqual(hostRulesInput(model), hostRulesInput(copy))
+    assert.deepEqual(tables, { bridge: planBridgeTable(copy), ...planIpTables(copy) })
+    checkDestinations(node, facts)
+    checkStored(model.cluster!, copy.cluster)
     assert.deepEqual(askAll(state.names(), model), askAll(new NameTable(copy), copy))
     const live = new Set(copy.cluster.endpoints.map(({ address }) => address.replace('/24', '')))
     everLive = everLive.union(live)
@@ -233,24 +284,30 @@ async function checkHistory(first: readonly string[], changes: readonly (readonl
 test('after any changes, the entries, tables and names of a node are those that a full plan gives', async () => {
   const change = fc.uniqueArray(fc.constantFrom(...FACTS), { minLength: 1, maxLength: 3 })
   const changes = fc.array(change, { maxLength: 25, size: 'max' })
-  await fc.assert(fc.asyncProperty(fc.subarray(FACTS), changes, checkHistory), { numRuns: 40 })
+  await fc.assert(fc.asyncProperty(fc.subarray(FACTS), changes, checkHistory), { numRuns: 25 })
 })
 
 const allExcept = (...facts: readonly string[]): Facts => new Set(FACTS).difference(new Set(facts))
 
-test('a change of one network does not plan the entries of another again', () => {
+test('a new task plans only the entries of its block, and no table of the host', () => {
   const state = createState()
-  const before = new Set(desiredLinks(advance(state, allExcept())).tunnelForwards)
-  const after = new Set(desiredLinks(advance(state, allExcept('task 3 on 1'))).tunnelForwards)
-  assert.deepEqual(new Set([...after.difference(before)].map(({ link }) => link)), new Set(['vx4101']))
+  const planner = new HostPlanner()
+  const before = planner.describe(advance(state, allExcept('task 3 on 1')))
+  const after = planner.describe(advance(state, allExcept()))
+  const planned = [...after.links.entries.difference(before.links.entries)].flatMap((part) => part.tunnelForwards)
+  assert.deepEqual(
+    planned.map(({ macAddress }) => macAddress),
+    [macOfAddress(addressOf(3, 1))],
+  )
+  for (const table of ['host', 'host6', 'bridge'] as const) assert.equal(after[table], before[table])
 })
 
 test('a change of a backend is planned once for all containers on the same networks', () => {
   const state = createState()
   const planner = new ContainerTablePlanner()
   const describe = (model: Model) => model.sandboxes.map((sandbox) => planner.describe(model, sandbox))
-  const before = describe(advance(state, allExcept()))
-  const after = describe(advance(state, allExcept('task 3 serves 1')))
+  const before = describe(advance(state, allExcept('slots')))
+  const after = describe(advance(state, allExcept('slots', 'task 3 serves 1')))
   const changes = after.flatMap((tables, at) => planner.plan(before[at]!, tables))
   assert.equal(changes.length, CONTAINERS.length)
   assert.equal(new Set(changes).size, 1)

@@ -1,0 +1,76 @@
+/**
+ * Computes what the host's namespace must have. Most of that does not depend on the tasks of other nodes.
+ *
+ * Each part is computed from a model without the data that it does not need, and only when that smaller model has
+ * changed. So a part cannot become stale: it never sees data that is not compared.
+ */
+import type { Ruleset } from '../model/ruleset.ts'
+import { bridgeRuleset } from '../rules/bridge.ts'
+import { hostRuleset } from '../rules/host.ts'
+import { IPV6 } from '../rules/words.ts'
+import { endpointsOn, servicesOn } from './cluster-groups.ts'
+import { desiredDevices, desiredLinks } from './desired.ts'
+import type { HostLinks } from './links.ts'
+import type { Model } from './model.ts'
+import { bridgeRulesInput } from './ports.ts'
+import { hostRulesInput, hostRulesInput6 } from './rules-input.ts'
+import { isSameData } from './same-data.ts'
+import { udpPortsOf, type UdpPorts } from './udp-ports.ts'
+
+/** A table that the host does not need is undefined. */
+export interface HostPlan {
+  readonly links: HostLinks
+  readonly bridge: Ruleset | undefined
+  readonly host: Ruleset
+  readonly host6: Ruleset | undefined
+  readonly udpPorts: UdpPorts
+}
+
+const NO_DEAD: Model['dead'] = new Map()
+
+export class HostPlanner {
+  readonly #planOwn = rememberLast((model) => ({ devices: desiredDevices(model), bridge: planBridgeTable(model) }))
+  readonly #planIpTables = rememberLast(planIpTables)
+
+  describe(model: Model): HostPlan {
+    const { devices, bridge } = this.#planOwn(withoutTasks(model))
+    return { links: desiredLinks(model, devices), bridge, ...this.#planIpTables(withOnlyIngress(model)) }
+  }
+}
+
+export function planBridgeTable(model: Model): HostPlan['bridge'] {
+  const input = bridgeRulesInput(model)
+  return input && bridgeRuleset(input)
+}
+
+export function planIpTables(model: Model): Pick<HostPlan, 'host' | 'host6' | 'udpPorts'> {
+  const input = hostRulesInput(model)
+  const input6 = hostRulesInput6(model)
+  return { host: hostRuleset(input), host6: input6 && hostRuleset(input6, IPV6), udpPorts: udpPortsOf(input, input6) }
+}
+
+function withoutTasks(model: Model): Model {
+  const cluster = model.cluster && { ...model.cluster, sequence: 0, services: [], endpoints: [] }
+  return { ...model, cluster, dead: NO_DEAD }
+}
+
+/** The host balances only the ports of the mesh. The other services are balanced in the containers. */
+function withOnlyIngress(model: Model): Model {
+  const { cluster } = model
+  if (cluster === undefined) return model
+  const ingressId = cluster.networks.find(({ ingress }) => ingress)?.id ?? ''
+  const services = servicesOn(cluster, ingressId)
+  const endpoints = endpointsOn(cluster, ingressId)
+  return { ...model, cluster: { ...cluster, sequence: 0, services, endpoints } }
+}
+
+function rememberLast<Result>(compute: (model: Model) => Result): (model: Model) => Result {
+  let last: { readonly input: object; readonly result: Result } | undefined
+  return (model) => {
+    // This set is the only part of a model that changes in place.
+    const input = { ...model, heldMeshPorts: [...model.heldMeshPorts] }
+    const result = last !== undefined && isSameData(last.input, input) ? last.result : compute(model)
+    last = { input, result }
+    return result
+  }
+}

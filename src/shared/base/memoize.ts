@@ -1,0 +1,17 @@
+/**
+ * Returns a function that computes its result once for each object. The result is freed together with the object.
+ *
+ * @param compute must depend only on its argument, which must never change
+ */
+export function memoize<Input extends object, Result extends object | string>(
+  compute: (input: Input) => Result,
+): (input: Input) => Result {
+  const results = new WeakMap<Input, Result>()
+  return (input) => {
+    const known = results.get(input)
+    if (known !== undefined) return known
+    const result = compute(input)
+    results.set(input, result)
+    return result
+  }
+}
