@@ -25,7 +25,7 @@ export function askAboutMistakes(
   const { view, stack } = draft.writer
   if (isPreview(view, stack) || existing.length === 0) return
   if (desired.projectJson !== undefined) askAboutDirectory(draft, JSON.parse(desired.projectJson) as ReleaseProject)
-  if (desired.sources.length > 0) askAboutFirstDeployment(draft)
+  if (desired.sources.length > 0) askAboutFirstDeployment(draft, existing)
   const before = existing.flatMap(listRoutes)
   const after = listServices(view, stack).flatMap(listRoutes)
   askAboutDomains(draft, before, after)
@@ -37,11 +37,12 @@ export function askAboutMistakes(
  * Asks if the first deployment of a stack changes its running services. `docker stack deploy` ignores many keys, or
  * reads them differently, so the same file may now publish a route or change a password.
  */
-function askAboutFirstDeployment(draft: Draft): void {
+function askAboutFirstDeployment(draft: Draft, existing: readonly Service[]): void {
   const { view, stack } = draft.writer
+  const existingNames = new Set(existing.map(nameOf))
   const changed = draft.changes
     .filter(({ Kind, Fields = [] }) => ['service', 'job'].includes(Kind) && Fields.length > 0)
-    .filter(({ Name }) => !wasDeployed(view, stack, Name))
+    .filter(({ Name }) => existingNames.has(Name) && !wasDeployed(view, stack, Name))
   if (changed.length === 0) return
   const services = changed.map(({ Name, Fields = [] }) => ({ name: Name, fields: Fields.map(({ Field }) => Field) }))
   draft.report({ kind: 'first-deployment', stack, services })

@@ -132,3 +132,11 @@ test('a partial release does not answer the question about "docker stack deploy"
     await team.scene.deploy(await team.scene.accept(toDeployment(team, { services, only: [name] }), 'first-deployment'))
   await deploy(team, { services: { web: {}, worker: {} } })
 })
+
+test('a new service with a port raises no question after a first release of only its database', async () => {
+  const team = await Team.start()
+  const services = { db: {}, web: { ports: ['8080:80'] } }
+  await deploy(team, { services, only: ['db'] })
+  const { Questions } = await team.scene.plan(toDeployment(team, { services }))
+  assert.deepEqual(Questions, [])
+})
