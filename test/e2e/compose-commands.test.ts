@@ -229,11 +229,13 @@ describe('essaim compose', { skip: composeIsMissing }, () => {
 
   test('logs shows why a first release has failed', async () => {
     const app = { image: 'base:1', restart: 'always', command: ['sh', '-c', 'echo no license; exit 1'] }
-    users.write('broken.yaml', JSON.stringify({ name: 'broken', services: { app } }))
+    const db = { ...QUICK, command: ['sh', '-c', 'trap "echo shut down; exit" TERM; sleep 1000 & wait'] }
+    const unused = { ...QUICK, profiles: ['tools'] }
+    users.write('broken.yaml', JSON.stringify({ name: 'broken', services: { app, db, unused } }))
     assert.equal((await withEssaim('essaim stack deploy -c ../broken.yaml broken', 'local')).status, 1)
     await eventually('the archived log', async () => {
-      const { stdout } = await withEssaim('compose -f ../broken.yaml logs app', 'local')
-      return stdout.includes('app-1  | no license')
+      const { status, stdout } = await withEssaim('compose -f ../broken.yaml logs --tail 1', 'local')
+      return status === 0 && /app-1 +\| no license\ndb-1 +\| shut down/.test(stdout)
     })
   })
 

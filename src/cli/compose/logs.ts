@@ -14,6 +14,7 @@ import { printMessages } from '../service/log-search.ts'
 import { splitLines } from '../service/logs.ts'
 import { demultiplex } from '../streams.ts'
 import { parseInstant } from '../values.ts'
+import { listServiceKeys } from './files.ts'
 import { findServices, openProject, toServiceName, type OpenedProject } from './project.ts'
 import { INDEX, listReplicas, selectIndex, toContainerName, type ComposeReplica } from './replicas.ts'
 
@@ -67,7 +68,13 @@ export async function printLogs(
 
   const started = replicas.filter(({ state }) => state !== 'created')
   // A first release that has failed leaves no containers, but the nodes have archived their logs.
-  if (started.length === 0) return printMessages(cli, search({ ...window, follow }), printer.formatFoundLine)
+  if (started.length === 0) {
+    const keys = names.length > 0 ? names : listServiceKeys(project.source)
+    const needsOwnTails = window.tail !== undefined && keys.length > 1
+    if (follow || !needsOwnTails) return printMessages(cli, search({ ...window, follow }), printer.formatFoundLine)
+    const services = new Set(keys.map((key) => toServiceName(project, key)))
+    return printer.printArchives(services, window)
+  }
   const printStored = (): Promise<number> => printer.printContainers(started, window)
   if (!follow) return printStored()
   // The subscription begins before the containers are read, so that no line falls between the two.
@@ -112,6 +119,28 @@ class LogPrinter {
         this.#cli.stderr.write(toLines([`Cannot read the log of ${toContainerName(replica)}: ${messageOf(error)}`]))
         // A service may have turned its log off.
         if (!hasClass(error, 'not-implemented')) status = 1
+      }
+    }
+    return status
+  }
+
+  /**
+   * Searches each service separately, so that `--tail` hides none of them. Returns 1 if a node's lines are missing.
+   * @throws not-found `service-not-found` if none of them has a log; the errors of `printMessages`
+   */
+  async printArchives(services: ReadonlySet<string>, window: LogWindow): Promise<number> {
+    let status = 0
+    let unknownCount = 0
+    for (const service of services) {
+      const query = { ...window, service: [service] }
+      const messages = this.#cli.client().lines('GET /logs', { query, signal: this.#cli.signal })
+      try {
+        status = Math.max(status, await printMessages(this.#cli, messages, this.formatFoundLine))
+      } catch (error) {
+        if (!hasClass(error, 'not-found')) throw error
+        // The release may have failed before it created this service.
+        unknownCount += 1
+        if (unknownCount === services.size) throw error
       }
     }
     return status
