@@ -4,7 +4,6 @@ import { hasCode, messageOf } from '../../shared/base/errors.ts'
 import type { ComposeFile } from '../../shared/compose/load.ts'
 import type { ProjectRelease } from '../../shared/compose/release.ts'
 import { enableServices, listSelected, narrowRelease } from '../../shared/compose/selection.ts'
-import { START_STOPPED } from '../../shared/releases/choices.ts'
 import type { Cli, CommandSpec, OptionSpec, OptionValues } from '../command.ts'
 import type { ResultCli } from '../json-result.ts'
 import { toLines } from '../output/releases.ts'
@@ -149,10 +148,10 @@ async function deploy(
 
 /** `stack deploy` has flags of the same names, but with other meanings. */
 export function toDeployOptions(options: OptionValues): OptionValues {
-  const { detach: _detach, timeout: _timeout, pull, confirm = [], prune, removeOrphans, quietBuild, ...same } = options
+  const { detach: _detach, timeout: _timeout, pull, prune, removeOrphans, quietBuild, ...same } = options
   return {
     ...same,
-    confirm: [...new Set([...(confirm as readonly string[]), START_STOPPED])],
+    startsStopped: true,
     prune: prune === true || removeOrphans === true,
     pull: pull === 'always',
     quiet: quietBuild,

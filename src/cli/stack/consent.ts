@@ -11,7 +11,7 @@ import type { Cli, OptionValues } from '../command.ts'
 import { confirmed } from '../confirm.ts'
 import { formatChanges, formatQuestions } from '../output/releases.ts'
 import { quoted } from '../transport.ts'
-import { readConsents } from './options.ts'
+import { listImpliedConsents, readConsents } from './options.ts'
 
 /**
  * Shows the plan's risks, and asks at a terminal. Returns the fields that bind the release to the answer.
@@ -20,13 +20,15 @@ import { readConsents } from './options.ts'
  */
 export async function askForConsent(cli: Cli, plan: ReleasePlan, options: OptionValues): Promise<ReleaseOptions> {
   const given = readConsents(options)
-  const { Token: token = '', Questions } = plan
+  const implied = listImpliedConsents(options)
+  const token = plan.Token ?? ''
+  const questions = plan.Questions.filter(({ ID }) => !implied.includes(ID))
   const replacesData = options['data'] === true
-  if (token !== '' && Questions.some(({ ID }) => ID === FIRST_DEPLOYMENT)) cli.stderr.write(formatChanges(plan.Changes))
-  if (token !== '') cli.stderr.write(formatQuestions(Questions))
+  if (token !== '' && questions.some(({ ID }) => ID === FIRST_DEPLOYMENT)) cli.stderr.write(formatChanges(plan.Changes))
+  if (token !== '') cli.stderr.write(formatQuestions(questions))
 
   const tokens = token === '' ? given.filter(isConsentToken) : [token]
-  const consents = [...given.filter(isStandingConsent), ...tokens]
+  const consents = [...given.filter((each) => isStandingConsent(each) && !implied.includes(each)), ...tokens]
   const command = formatCommand(
     cli,
     consents.flatMap((each) => ['--confirm', each]),

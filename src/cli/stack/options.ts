@@ -1,6 +1,6 @@
 /** The options and functions that the stack commands share. */
 import { UPGRADE_DATABASE } from '../../shared/releases/database-upgrades.ts'
-import { PULL, SKIP_TRAFFIC_CHECK } from '../../shared/releases/choices.ts'
+import { PULL, SKIP_TRAFFIC_CHECK, START_STOPPED } from '../../shared/releases/choices.ts'
 import { invalidArgument } from '../../shared/base/errors.ts'
 import type { OptionSpec, OptionValues } from '../command.ts'
 
@@ -64,8 +64,13 @@ const CHOICES = { upgradeDatabase: UPGRADE_DATABASE, pull: PULL, skipTrafficChec
 /** Returns the request's `Confirmed`: the values of `CONFIRM`, and the flags that apply to one release. */
 export function readConsents(options: OptionValues): readonly string[] {
   const tokens = (options['confirm'] as string[] | undefined) ?? []
-  return [...tokens, ...Object.entries(CHOICES).flatMap(([name, choice]) => (options[name] === true ? choice : []))]
+  const choices = Object.entries(CHOICES).flatMap(([name, choice]) => (options[name] === true ? choice : []))
+  return [...tokens, ...choices, ...listImpliedConsents(options)]
 }
+
+/** Returns the consents that a command gives without a flag: whoever types `compose up` wants the services to start. */
+export const listImpliedConsents = (options: OptionValues): readonly string[] =>
+  options['startsStopped'] === true ? [START_STOPPED] : []
 
 export const WAIT_OPTIONS: readonly OptionSpec[] = [
   { flags: '-d, --detach [bool]', bool: true, help: 'Exit immediately instead of waiting for the release to end' },
