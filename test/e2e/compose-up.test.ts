@@ -31,7 +31,7 @@ const compose = (words: string): Promise<string> => run(`essaim compose ${words}
 const listRunning = async (): Promise<readonly string[]> => (await compose('ps --services')).split('\n').filter(Boolean)
 
 function writeProject(services: object = SERVICES): void {
-  users.write('compose.yaml', JSON.stringify({ name: 'shop', services, volumes: { data: {} } }))
+  users.write('compose.yaml', JSON.stringify({ name: 'shop', services, volumes: { data: {}, other: {} } }))
 }
 
 before(async () => {
@@ -112,6 +112,24 @@ for (const [failure, web] of Object.entries({
     assert.deepEqual(await listRunning(), ['db', 'web', 'worker'])
   })
 }
+
+test('a refused up neither asks about starting its services nor suggests a flag for that', async () => {
+  await compose('stop worker')
+  writeProject({ ...SERVICES, db: { ...SERVICES.db, volumes: ['other:/data', '/anonymous'] } })
+  const { stderr } = await users.try('local', 'essaim compose up -d')
+  writeProject()
+  assert.match(stderr, /^ {2}essaim compose up -d --confirm [\da-f]+$/m)
+  assert.doesNotMatch(stderr, /stopped replicas/)
+})
+
+test('one volume can be emptied after down', async () => {
+  await compose('down')
+  await assert.rejects(run('essaim volume rm shop_data'), /in use by service/)
+  await run('essaim service scale shop_db=0 shop_setup=0')
+  await run('essaim volume rm --force shop_data')
+  await compose('--profile setup up -d')
+  await compose('exec db sh -c "test ! -e /data/mark && test -e /anonymous/mark"')
+})
 
 test('--timeout replaces the grace period, and --remove-orphans spares a service behind a profile', async () => {
   const { worker, ...others } = SERVICES
