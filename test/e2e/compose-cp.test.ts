@@ -72,10 +72,10 @@ test('a replaced file keeps its owner in a running and in a stopped service', as
   await assertSetting('good-2')
   await run('docker exec shop-app-1 busybox ln -s /data /link; essaim compose stop app')
   assert.equal(await edit('good-3'), 'good-2')
-  await assert.rejects(run('essaim compose cp app:/ everything'), /would leave out the mount at \/data/)
-  await assert.rejects(run('essaim compose cp app.ini app:/link/app.ini'), /write app:\/data\/app.ini/)
+  assert.equal(await run('essaim compose cp app:/ - | tar -xOP /data/app.ini'), 'good-3')
+  await run('echo good-linked >app.ini; essaim compose cp app.ini app:/link/app.ini')
   await run('essaim stack start --wait shop app')
-  await assertSetting('good-3')
+  await assertSetting('good-linked')
 })
 
 test('a crashing service recovers when its setting is corrected', async () => {

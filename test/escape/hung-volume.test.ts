@@ -43,6 +43,7 @@ test('docker cp works on a remote volume, with the same errors as on a local one
   const id = await host.create('exec sleep 1000', { HostConfig: { Binds: ['used:/v'] } })
   const data = 'content'.repeat(300_000)
   await host.call('PUT', `/containers/${id}/archive?path=/v`, rawTar({ name: 'large', data }))
+  assert.ok((await host.call('GET', `/containers/${id}/archive?path=/`)).text.includes(data))
   await host.call('POST', `/containers/${id}/start`)
   assert.ok((await host.call('GET', `/containers/${id}/archive?path=/v/large`)).text.includes(data))
   const missing = await host.daemon.call('GET', `/containers/${id}/archive?path=/v/missing`)
@@ -60,12 +61,14 @@ test('a volume that hangs stops only the calls that need its files', { timeout: 
       host.create('true', { HostConfig }),
     ),
   )
+  const stopped = await host.create('true', { HostConfig: { Binds: ['used:/v:nocopy'] } })
   await host.printed(running, 'ready')
   server.kill('SIGSTOP')
   context.after(() => server.kill('SIGCONT'))
   const calls = [
     host.call('GET', `/containers/${running}/archive?path=/v/passwd`),
     host.call('PUT', `/containers/${running}/archive?path=/v`, rawTar({ name: 'small', data: 'x' })),
+    host.call('GET', `/containers/${stopped}/archive?path=/v/passwd`),
     host.exec(running, ['true'], { User: 'remote' }),
     ...waiting.map((id) => host.call('POST', `/containers/${id}/start`)),
   ]

@@ -1,14 +1,12 @@
 /** The command `essaim compose cp`, which is how users edit the files in a service's volumes. */
-import { existsSync } from 'node:fs'
-import { basename, join, posix } from 'node:path'
+import { posix } from 'node:path'
 import type { ContainerInspect } from '../../shared/api-types/containers.ts'
 import { failedPrecondition, hasClass, invalidArgument } from '../../shared/base/errors.ts'
 import type { Cli, CommandSpec, OptionValues } from '../command.ts'
-import { copyIn, copyOut, followed, splitCopyArgument } from '../container/copy.ts'
+import { copyIn, copyOut, splitCopyArgument } from '../container/copy.ts'
 import { withCopyTargets, type CopyTargets } from './copy-targets.ts'
 import { openProject } from './project.ts'
 import { INDEX } from './replicas.ts'
-import { toPlainText } from '../../shared/base/safe-text.ts'
 
 /** How often a copy is attempted if its container exits meanwhile. */
 const MAX_ATTEMPTS = 4
@@ -52,11 +50,9 @@ async function copyFiles(cli: Cli, copy: Copy, targets: CopyTargets, options: Op
   if (local === '-' && containers.length > 1)
     throw invalidArgument('cp', `standard input can go to only one replica of ${service}; choose it with --index`)
   for (const id of containers) {
-    const container = await cli.client().call('GET /containers/{id}/json', { params: { id } })
-    if (direction === 'in') requireWritable(copy, container, targets.areTemporary)
-    if (container.State.Status !== 'running') {
-      refuseInnerVolumes(copy, container)
-      await refuseLinksToVolumes(cli, id, copy, container)
+    if (direction === 'in') {
+      const container = await cli.client().call('GET /containers/{id}/json', { params: { id } })
+      requireWritable(copy, container, targets.areTemporary)
     }
     const transfer = () =>
       direction === 'in' ? copyIn(cli, local, id, remote, how) : copyOut(cli, id, remote, local, how)
@@ -103,38 +99,6 @@ function requireWritable({ service, remote }: Copy, { Mounts }: ContainerInspect
   const alternative = volumes.length > 0 ? `, or copy into a volume: ${volumes.join(', ')}` : ''
   const problem = `${remote} is not in a volume, and ${service} will start in a new container`
   throw failedPrecondition('cp', `${problem}; run "essaim compose up -d" first${alternative}`)
-}
-
-/** In a stopped container, a copy stays within one mount. It would silently leave out a volume below its path. */
-function refuseInnerVolumes({ direction, service, remote, local }: Copy, { Mounts }: ContainerInspect): void {
-  const copied = direction === 'out' ? remote : posix.join(remote, basename(local))
-  for (const { Type, Destination } of Mounts) {
-    if (Type === 'tmpfs' || contains(Destination, remote) || !contains(copied, Destination)) continue
-    const localPart = join(local, posix.relative(toDirectory(copied), Destination))
-    if (direction === 'in' && !existsSync(localPart)) continue
-    const problem = `${service} is not running, so this copy would leave out the mount at ${Destination}`
-    throw failedPrecondition(
-      'cp',
-      `${problem}; copy ${direction === 'in' ? 'to' : 'from'} ${service}:${Destination} itself`,
-    )
-  }
-}
-
-/** For the same reason, a link from the image into a volume would lead to the files that the volume hides. */
-async function refuseLinksToVolumes(
-  cli: Cli,
-  id: string,
-  { service, remote }: Copy,
-  { Mounts }: ContainerInspect,
-): Promise<void> {
-  if (findMount(Mounts, remote) !== undefined) return
-  const path = posix.join('/', remote)
-  for (let parent = posix.dirname(path); parent !== '/'; parent = posix.dirname(parent)) {
-    const realPath = posix.join(await followed(cli.client(), id, parent), posix.relative(parent, path))
-    if (findMount(Mounts, realPath) === undefined) continue
-    const problem = `${service} is not running, so the link ${parent} does not lead into its volume`
-    throw failedPrecondition('cp', `${problem}; write ${service}:${toPlainText(realPath)}`)
-  }
 }
 
 /** The engine answers with a conflict if the process of a crashing service exits during a copy. */

@@ -147,7 +147,7 @@ export async function copyOut(
 }
 
 /** Returns the target of a symbolic link in a container. Returns any other path unchanged. */
-export async function followed(client: EngineClient, container: string, path: string): Promise<string> {
+async function followed(client: EngineClient, container: string, path: string): Promise<string> {
   const stat = await containerStat(client, container, path)
   if (stat === undefined || (stat.mode & MODE_SYMLINK) === 0) return path
   return stat.linkTarget.startsWith('/') ? stat.linkTarget : posix.join(posix.dirname(path), stat.linkTarget)

@@ -75,7 +75,7 @@ export async function exportImage(
 
 /** Packs a path below `source` under another name. The files are hostile, so this runs in the sandbox. */
 function pack(source: string, path: string, name: string, signal: AbortSignal) {
-  const view = { base: '/', path: `/${path}` }
+  const view = { path: `/${path}` }
   const request = { source, view, path: name, reference: 'export', ids: undefined, linkRules: undefined }
   return runCopyJob('getArchive', request, { owners: { kind: 'unchanged' }, signal })
 }

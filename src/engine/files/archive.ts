@@ -8,7 +8,7 @@ import type { IdRanges } from '../../runtime/userns/index.ts'
 import type { Container } from '../container.ts'
 import type { EngineContext } from '../context.ts'
 import { chooseOwners, hostIdsOf } from '../user-namespaces.ts'
-import { holdView, type HeldView } from './files-view.ts'
+import { holdPart, holdView, type HeldView } from './files-view.ts'
 import { accountsOf } from './running-root.ts'
 
 export interface PutOptions {
@@ -82,8 +82,8 @@ export async function putArchive(
 async function resolveOwner(context: EngineContext, { container, signal }: Copy): Promise<Owner | undefined> {
   const { User } = container.facts.config
   if (User === '') return undefined
-  // The view of the copy may be a volume. A stopped container has its users in the root file system, as at a start.
-  using top = await holdView(context, container, '/')
+  // A stopped container has its users in the root file system, as at a start.
+  using top = await holdPart(context, container, '/')
   const { root, isOfProcess } = top.view
   return resolveUser(
     User,

@@ -8,14 +8,14 @@ import type { EngineContext } from '../context.ts'
 import type { ContainerData, FoundDatabase } from '../contract.ts'
 import { findPossibleServer } from '../lifecycle/database-servers.ts'
 import type { MountRecord } from '../record.ts'
-import { holdView } from './files-view.ts'
+import { holdPart } from './files-view.ts'
 
 /** Every node has these directories, and none of them has a service's data. */
 const SYSTEM_DIRECTORY = /^\/($|(proc|sys|dev|run|var\/run)(\/|$))/
 
 export async function findContainerData(context: EngineContext, container: Container): Promise<ContainerData> {
   // This keeps the files of a stopped container mounted.
-  using _root = await holdView(context, container, '/')
+  using _root = await holdPart(context, container, '/')
   const mounts = container.mounts.map((mount) => ({ ...mount, readOnly: !mount.rw }))
   const server = (await findPossibleServer(context, container, mounts))?.server
   const hostDirectories = await listHostDirectories(context, container)
@@ -70,7 +70,7 @@ function toLasting(container: Container, files: Omit<FoundDatabase, 'source' | '
 }
 
 async function search(context: EngineContext, container: Container, { files }: Database, path: string) {
-  using held = await holdView(context, container, path)
+  using held = await holdPart(context, container, path)
   const options = { clock: context.options.clock, mayHang: held.mayHang }
   try {
     return await runFileJob('findDatabaseFiles', { view: held.view, files }, options)

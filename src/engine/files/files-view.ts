@@ -2,7 +2,9 @@
 import { openSync } from 'node:fs'
 import { posix } from 'node:path'
 import { conflict, messageOf } from '../../shared/base/errors.ts'
-import { mayHang, type FilesView, type LinkRules } from '../../runtime/file-jobs/index.ts'
+import { newLocalId } from '../../shared/base/ids.ts'
+import { mayHang, type FilesView, type LinkRules, type TreeMount } from '../../runtime/file-jobs/index.ts'
+import type { Rootfs } from '../../runtime/layers/contract.ts'
 import { ALL_CAPABILITIES, planCapabilities } from '../../runtime/spec/index.ts'
 import {
   closeLater,
@@ -18,7 +20,8 @@ import { findHostSource } from './host-sources.ts'
 import { withMountedImage } from './image-mounts.ts'
 import type { MountRecord } from '../record.ts'
 import { RunningRoot } from './running-root.ts'
-import { fillsVolume, unmountSources } from './volumes.ts'
+import { VolumeParts } from './volume-parts.ts'
+import { fillsVolume, sourceOf, unmountSources, type MountSourceContext } from './volumes.ts'
 
 export interface HeldView extends Disposable {
   readonly view: FilesView
@@ -31,11 +34,28 @@ export interface HeldView extends Disposable {
 }
 
 /**
- * Mounts the part of a container's files that contains the path, until the result is disposed. Volumes and bound
- * directories are also found if the container is stopped.
- * @throws conflict `container-removing`
+ * Mounts all of a container's files, until the result is disposed.
+ * @throws conflict `container-removing`; for a stopped container, the errors that its mounts would cause at a start
  */
 export function holdView(context: EngineContext, container: Container, path: string): Promise<HeldView> {
+  return hold(context, container, path, mountWhole)
+}
+
+/**
+ * Like `holdView`, but of a stopped container it mounts only the root file system or the one mount that the path's text
+ * names. The other volumes need not be available. Never use this for a copy, which would miss them.
+ * @throws conflict `container-removing`
+ */
+export function holdPart(context: EngineContext, container: Container, path: string): Promise<HeldView> {
+  return hold(context, container, path, mountPart)
+}
+
+function hold(
+  context: EngineContext,
+  container: Container,
+  path: string,
+  mountStopped: typeof mountWhole,
+): Promise<HeldView> {
   // Use the queue, because the start and the end of a container also mount and unmount these files.
   return container.queue.run(async () => {
     if (container.removing)
@@ -56,8 +76,8 @@ export function holdView(context: EngineContext, container: Container, path: str
     }
     const found = container.running
       ? runningView(container, clean, keep)
-      : await stoppedView(context, container, { mount, path: clean, keep }, acquired)
-    const linkRules = linkRulesOf(container, found.view)
+      : await mountStopped(context, container, { mount, path: clean, keep }, acquired)
+    const linkRules = linkRulesOf(container)
     const held = acquired.move()
     return { ...found, writable, linkRules, signal: copy.signal, [Symbol.dispose]: () => held.dispose() }
   })
@@ -68,15 +88,10 @@ function hasCapability({ facts: { hostConfig } }: Container, capability: string)
   return planCapabilities(requested, ALL_CAPABILITIES).includes(capability)
 }
 
-function linkRulesOf(container: Container, view: FilesView): LinkRules | undefined {
+function linkRulesOf(container: Container): LinkRules | undefined {
   const { mounts } = container
   if (!mounts.some(({ kind }) => kind === 'bind' || kind === 'volume')) return undefined
-  const inner = mounts.map(({ destination }) => posix.relative(view.base, destination))
-  return {
-    isRootfs: view.base === '/',
-    rootOverrides: hasCapability(container, 'CAP_DAC_OVERRIDE'),
-    covered: view.isOfProcess ? [] : inner.map((path) => `/${path}`),
-  }
+  return { rootOverrides: hasCapability(container, 'CAP_DAC_OVERRIDE') }
 }
 
 type Found = Pick<HeldView, 'view' | 'mayHang'>
@@ -94,18 +109,71 @@ function runningView(container: Container, path: string, keep: Keep): Found {
   return { view: { root, isOfProcess: true, base: '/', path }, mayHang: running.mayHang() }
 }
 
-/** Mounts what is needed. It stays mounted until the last view of the container is released. */
-async function stoppedView(
+interface ViewRequest {
+  /** The innermost mount whose destination the path starts with. */
+  readonly mount: MountRecord | undefined
+  readonly path: string
+  readonly keep: Keep
+}
+
+async function mountWhole(
   context: EngineContext,
   container: Container,
-  { mount, path, keep }: { readonly mount: MountRecord | undefined; readonly path: string; readonly keep: Keep },
+  { path, keep }: ViewRequest,
   acquired: DisposableStack,
 ): Promise<Found> {
-  container.views += 1
-  acquired.defer(() => releaseView(context, container))
+  retainMounts(context, container, acquired)
+  const { volumes, snapshots, clock } = context.options
+  const rootfs = await mountRootfs(context, container)
+  const view = { root: keep(openSync(rootfs.merged, OPEN_DIRECTORY)), base: '/', path }
+  // As in Docker, a stopped container has no tmpfs.
+  const records = container.mounts.filter(({ kind }) => kind !== 'tmpfs')
+  if (records.length === 0) return { view, mayHang: false }
+  const mapping = acquired.use(await openMapping(context, container))
+  const mountContext: MountSourceContext = {
+    rootfs,
+    mapping,
+    snapshots,
+    clock,
+    // Other copies and a start may have their own parts at the same time.
+    parts: acquired.use(new VolumeParts(context.options, newLocalId())),
+    findHostSource: (source, mount) => findHostSource(context, container, source, mount),
+    skipsSeeds: true,
+  }
+  const mounts: TreeMount[] = []
+  for (const record of records) {
+    const { destination, rw, nonRecursive } = record
+    const { source } = await sourceOf(volumes, container, record, mountContext)
+    const mayCreateMountPoint = !isInUnseededVolume(container, destination)
+    mounts.push({ source, destination, isReadOnly: !rw, isRecursive: nonRecursive !== true, mayCreateMountPoint })
+  }
+  const tree = {
+    rootfs: rootfs.merged,
+    isRootfsReadOnly: container.facts.hostConfig.ReadonlyRootfs,
+    remappedRoot: mapping.remapping?.owner({ uid: 0, gid: 0 }),
+    mounts,
+  }
+  return { view: { ...view, tree }, mayHang: mounts.some(({ source }) => mayHang(source)) }
+}
+
+/** A volume that may still wait for a project's files must stay empty, or it would never get them. */
+function isInUnseededVolume({ mounts, progress }: Container, path: string): boolean {
+  if (progress.startedNs !== '') return false
+  return mounts.some(({ seed, destination }) => seed?.copyImageId !== undefined && path.startsWith(`${destination}/`))
+}
+
+async function mountPart(
+  context: EngineContext,
+  container: Container,
+  { mount, path, keep }: ViewRequest,
+  acquired: DisposableStack,
+): Promise<Found> {
+  retainMounts(context, container, acquired)
   const open = (directory: string): string => keep(openSync(directory, OPEN_DIRECTORY))
-  if (mount === undefined || mount.kind === 'tmpfs')
-    return { view: { root: open(await mountRootfs(context, container)), base: '/', path }, mayHang: false }
+  if (mount === undefined || mount.kind === 'tmpfs') {
+    const { merged } = await mountRootfs(context, container)
+    return { view: { root: open(merged), base: '/', path }, mayHang: false }
+  }
   const { imageId, subpath, destination: base } = mount
   const part = { subpath, resolve: RESOLVE_BENEATH, base, path: posix.join('/', path.slice(base.length)) }
   const mapping = acquired.use(await openMapping(context, container))
@@ -118,6 +186,12 @@ async function stoppedView(
   const exposed = found?.part
   const directory = exposed ? { root: exposed.root, subpath: exposed.path, resolve: RESOLVE_NO_SYMLINKS } : { root }
   return { view: { ...part, ...directory }, mayHang: mayHang(root) }
+}
+
+/** Keeps the files of a stopped container mounted until its last view is released. */
+function retainMounts(context: EngineContext, container: Container, acquired: DisposableStack): void {
+  container.views += 1
+  acquired.defer(() => releaseView(context, container))
 }
 
 function releaseView({ options }: EngineContext, container: Container): void {
@@ -136,12 +210,12 @@ function releaseView({ options }: EngineContext, container: Container): void {
     )
 }
 
-async function mountRootfs(context: EngineContext, container: Container): Promise<string> {
+async function mountRootfs(context: EngineContext, container: Container): Promise<Rootfs> {
   const { snapshots } = context.options
   const rootfs = await snapshots.prepareRootfs(container.id, container.facts.imageId)
   using mapping = await openMapping(context, container)
   snapshots.mountRootfs(rootfs, mapping.layers)
-  return rootfs.merged
+  return rootfs
 }
 
 async function mountSource(
@@ -157,11 +231,12 @@ async function mountSource(
   const volume = place(
     await volumes.mount(name, container.id, (device) => findHostSource(context, container, device, mount)),
   )
+  const rootfs = await mountRootfs(context, container)
   // Docker fills a new volume with the image's files when it creates the container. Here that happens at the first use.
-  if (fillsVolume(container, mount) && subpath === undefined)
+  if (fillsVolume(container, mount, rootfs) && subpath === undefined)
     await volumes.copyUp({
       volume: name,
-      rootfs: await mountRootfs(context, container),
+      rootfs: rootfs.merged,
       destination,
       place,
       owners: chooseOwners(container, mapping.remapping),

@@ -7,7 +7,7 @@ import type { Clock } from '../../shared/base/clock.ts'
 import { invalidArgument, permissionDenied, systemErrorCode } from '../../shared/base/errors.ts'
 import { OWNER_LABEL, ownerOf } from '../../shared/base/stack-labels.ts'
 import { detachMount, mountFilesystem } from '../../runtime/container/index.ts'
-import { mayHang, runFileJob, type BindSource } from '../../runtime/file-jobs/index.ts'
+import { isWithin, mayHang, runFileJob, type BindSource } from '../../runtime/file-jobs/index.ts'
 import type { SnapshotService } from '../../runtime/layers/contract.ts'
 import type { PlannedMount } from '../../runtime/spec/index.ts'
 import { RESOLVE_BENEATH, RESOLVE_NO_SYMLINKS } from '../../runtime/tree/index.ts'
@@ -20,6 +20,7 @@ import type { MountRecord } from '../record.ts'
 import { refuseSystemDirectory } from '../create/system-directories.ts'
 import { chooseOwners, leadsOutside, type ContainerMapping } from '../user-namespaces.ts'
 import { hasGrantedMounts, noteWritable } from './host-sources.ts'
+import { statImageDirectory } from './image-directories.ts'
 import { withMountedImage } from './image-mounts.ts'
 import type { VolumeParts } from './volume-parts.ts'
 import type { Rootfs } from '../../runtime/layers/contract.ts'
@@ -122,7 +123,7 @@ export function releaseVolumes(volumes: VolumeService, containerId: string, moun
   for (const mount of mounts) if (mount.name !== undefined) volumes.unrefer(mount.name, containerId)
 }
 
-interface MountContext {
+export interface MountSourceContext {
   /** The mounted root file system of the container. */
   readonly rootfs: Rootfs
   readonly mapping: ContainerMapping
@@ -130,6 +131,8 @@ interface MountContext {
   readonly findHostSource: (source: string, mount: MountRecord) => Promise<BindSource>
   readonly snapshots: SnapshotService
   readonly clock: Clock
+  /** Set for a copy. Only a start may write the files of its release into a volume. */
+  readonly skipsSeeds?: boolean
 }
 
 /**
@@ -139,7 +142,7 @@ interface MountContext {
 export async function mountSources(
   volumes: VolumeService,
   container: Container,
-  context: MountContext,
+  context: MountSourceContext,
 ): Promise<readonly PlannedMount[]> {
   const sources = new Map<string, string>()
   const planned: PlannedMount[] = []
@@ -169,8 +172,11 @@ export async function mountSources(
  * Returns whether an empty volume gets the image's files. This happens only before the first start. Later, the
  * container could have replaced those files, and would so write to a volume that it may only read.
  */
-export function fillsVolume(container: Container, { noCopy, seed }: MountRecord): boolean {
-  return !noCopy && seed === undefined && container.isPristine
+export function fillsVolume(container: Container, { noCopy, seed, destination }: MountRecord, rootfs: Rootfs): boolean {
+  if (noCopy || seed !== undefined || !container.isPristine) return false
+  // `docker cp` may have created the mount point. The volume must not take its owner and mode.
+  const hasWorkingDirectory = isWithin(container.facts.config.WorkingDir, destination)
+  return hasWorkingDirectory || statImageDirectory(rootfs, destination) !== undefined
 }
 
 interface MountSource {
@@ -181,11 +187,15 @@ interface MountSource {
   readonly unmapped?: string
 }
 
-async function sourceOf(
+/**
+ * Prepares the source of one mount, at a path that no container can change.
+ * @throws invalid-argument `bad-mount`
+ */
+export async function sourceOf(
   volumes: VolumeService,
   container: Container,
   mount: MountRecord,
-  context: MountContext,
+  context: MountSourceContext,
 ): Promise<MountSource> {
   const { mapping, parts, snapshots, clock } = context
   const rootfs = context.rootfs.merged
@@ -208,9 +218,10 @@ async function sourceOf(
   volumes.refer(name, container.id)
   if (mount.rw && device?.startsWith('/')) noteWritable(container, device)
   const place = mapping.volume(name)
-  const copies = fillsVolume(container, mount)
-  if (mount.seed !== undefined) await applySeed({ ...context, volumes }, container, { ...mount, name })
-  else if (copies || (subpath !== undefined && mount.rw && container.isPristine))
+  const copies = fillsVolume(container, mount, context.rootfs)
+  if (mount.seed !== undefined) {
+    if (context.skipsSeeds !== true) await applySeed({ ...context, volumes }, container, { ...mount, name })
+  } else if (copies || (subpath !== undefined && mount.rw && container.isPristine))
     await volumes.copyUp({
       volume: name,
       subpath,
@@ -229,7 +240,7 @@ async function sourceOf(
  * Creates a directory if the path does not exist and the mount allows that.
  * @throws invalid-argument `bad-mount`
  */
-async function hostSource(container: Container, mount: MountRecord, context: MountContext): Promise<MountSource> {
+async function hostSource(container: Container, mount: MountRecord, context: MountSourceContext): Promise<MountSource> {
   const { mapping, clock, parts } = context
   const { source, propagation } = mount
   const { kind, part } = await context.findHostSource(source, mount)

@@ -25,9 +25,7 @@ import { GuardedLinks, type LinkRules } from './guarded-links.ts'
 const O_NOFOLLOW = constants.O_NOFOLLOW
 
 interface Place {
-  /** Where the job's directory is mounted in the container. */
-  readonly base: string
-  /** The path below that directory. */
+  /** The path below the job's directory. */
   readonly path: string
 }
 
@@ -113,9 +111,9 @@ function allowedTargetOf(opened: OpenView, link: number): string {
 }
 
 /** Returns the path of an open file in the container, for messages. The file may be moved at any time. */
-function pathInContainer({ rootFd, base }: OpenView, fd: number): string {
+function pathInContainer({ rootFd }: OpenView, fd: number): string {
   const [root, path] = [rootFd, fd].map((each) => readlinkSync(`/proc/self/fd/${each}`)) as [string, string]
-  return posix.join(base, posix.relative(root, path))
+  return posix.join('/', posix.relative(root, path))
 }
 
 /**

@@ -10,12 +10,8 @@ import { followLinks, readIdentity, openInRoot, RESOLVE_NO_SYMLINKS, toText, typ
 import type { IdRanges } from '../userns/subordinate-ids.ts'
 
 export interface LinkRules {
-  /** Whether the view's root is the container's root file system. Otherwise it is a volume or a host directory. */
-  readonly isRootfs: boolean
   /** Whether root in the container may ignore permissions (CAP_DAC_OVERRIDE). */
   readonly rootOverrides: boolean
-  /** Paths in the view of a stopped container at which the container sees other mounts. */
-  readonly covered: readonly string[]
 }
 
 const SEARCH = 1
@@ -52,7 +48,7 @@ export class GuardedLinks {
     try {
       const trail = followLinks(this.#rootFd, path, (flags & constants.O_NOFOLLOW) === 0)
       if (trail.way.at(-1)?.identity !== readIdentity(fd)) throw replaced(path)
-      if (!this.#allows(trail, fd, this.#rules)) throw refusal(path)
+      if (!this.#allows(trail, fd)) throw refusal(path)
       return fd
     } catch (error) {
       closeSync(fd)
@@ -71,13 +67,10 @@ export class GuardedLinks {
       throw refusal(path)
   }
 
-  #allows({ links, way }: Trail, fd: number, { isRootfs, covered }: LinkRules): boolean {
+  #allows({ links, way }: Trail, fd: number): boolean {
     const end = fstatSync(fd)
     const limited = links.filter((link) => !this.#isOfRoot(link))
-    // The path passes a place where the container sees another mount, which may be read-only. The view lacks that
-    // mount, so it could offer the same host files as writable.
-    if (way.some(({ path }) => covered.includes(toText(path)))) return isRootfs && limited.length === 0
-    if (isRootfs && end.dev === way[0]?.stats.dev) return true
+    if (end.dev === way[0]?.stats.dev) return true
     return limited.every(
       (link) => this.#may(link, WRITE, end) && way.slice(0, -1).every(({ stats }) => this.#may(link, SEARCH, stats)),
     )

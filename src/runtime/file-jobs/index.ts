@@ -13,6 +13,7 @@ import { perform, type JobName, type JobRequest, type JobResult } from './table.
 export type { LinkRules, PathStat } from '../copy-jobs/index.ts'
 export { checkLink, isWithin, type BindSource } from './bind-sources.ts'
 export { readPostgresVersion } from './database-files.ts'
+export type { TreeMount } from './mount-tree.ts'
 export type { FilesView } from './views.ts'
 export { adaptOwners, hasRemoteMount, mayHang } from './remote.ts'
 export type { FileSystemSpace } from './space.ts'

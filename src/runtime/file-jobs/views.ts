@@ -2,15 +2,18 @@
 import { closeSync, openSync } from 'node:fs'
 import { conflict, systemErrorCode } from '../../shared/base/errors.ts'
 import { runCopyJob, type CopyJobOptions, type CopyRequest, type PutRequest } from '../copy-jobs/index.ts'
-import { OPEN_DIRECTORY, openTop, sharedPathOf } from '../tree/index.ts'
+import { OPEN_DIRECTORY, openTop, sharedPathOf, type TreeAccess } from '../tree/index.ts'
 import { openPart } from '../volume/device-mounts.ts'
+import { openMountTree, type MountTree } from './mount-tree.ts'
 
-/** The part of a container's files that contains a path. */
+/** A container's files, or the part of them that contains a path. */
 export interface FilesView {
   /** Path on the host of the root file system, volume or bound directory. */
   readonly root: string
   /** Whether `root` leads to the root directory of a running process, which may have called chroot(2). */
   readonly isOfProcess?: boolean
+  /** The root file system of a stopped container with its mounts. A copy gets this instead of `root` alone. */
+  readonly tree?: MountTree
   /** The directory within `root` that is mounted. By default, `root` itself. */
   readonly subpath?: string | undefined
   /** Further restrictions of openat2(2) for `subpath`. */
@@ -36,33 +39,40 @@ export function openRoot({ root, isOfProcess, subpath, resolve, base }: FilesVie
     return openSync(root, OPEN_DIRECTORY)
   } catch (cause) {
     if (systemErrorCode(cause) !== 'ENOTDIR') throw cause
-    throw conflict('file-mount', `${base} is a file of the host: copy ${root} there, or start the container`, { cause })
+    throw conflict('file-mount', `${base} is a single file`, { cause })
   }
 }
 
-async function withView<T>({ view }: InContainer, work: (directory: string) => Promise<T>): Promise<T> {
-  using opened = new DisposableStack()
-  return await work(sharedPathOf(opened.adopt(openRoot(view), closeSync)))
+/** Returns a path to the files. Keep `opened` until the job has ended: a closed tree loses its inner mounts. */
+function openView({ view }: InContainer, access: TreeAccess, opened: DisposableStack): string {
+  const fd = view.tree ? openMountTree(view.tree, access) : openRoot(view)
+  return sharedPathOf(opened.adopt(fd, closeSync))
 }
 
 function toOptions({ containerId, owners }: InContainer, streams: Streams): CopyJobOptions {
   return { ...streams, subject: containerId, owners }
 }
 
-/** @throws as `openRoot` */
-export function statArchive(request: CopyRequest & InContainer, streams: Streams) {
-  const options = toOptions(request, streams)
-  return withView(request, (source) => runCopyJob('statArchive', { ...request, source }, options))
+/** @throws as `openMountTree` */
+export async function statArchive(request: CopyRequest & InContainer, streams: Streams) {
+  using opened = new DisposableStack()
+  const source = openView(request, 'read', opened)
+  return await runCopyJob('statArchive', { ...request, source }, toOptions(request, streams))
 }
 
-/** @throws as `openRoot` */
-export function getArchive(request: CopyRequest & InContainer, streams: Streams) {
-  const options = toOptions(request, streams)
-  return withView(request, (source) => runCopyJob('getArchive', { ...request, source }, options))
+/** @throws as `openMountTree` */
+export async function getArchive(request: CopyRequest & InContainer, streams: Streams) {
+  using opened = new DisposableStack()
+  const source = openView(request, 'read', opened)
+  const result = await runCopyJob('getArchive', { ...request, source }, toOptions(request, streams))
+  const reading = opened.move()
+  result.archive.once('close', () => reading.dispose())
+  return result
 }
 
-/** @throws as `openRoot` */
-export function putArchive(request: PutRequest & InContainer, streams: Streams) {
-  const options = toOptions(request, streams)
-  return withView(request, (target) => runCopyJob('putArchive', { ...request, target }, options))
+/** @throws as `openMountTree` */
+export async function putArchive(request: PutRequest & InContainer, streams: Streams): Promise<void> {
+  using opened = new DisposableStack()
+  const target = openView(request, 'write', opened)
+  await runCopyJob('putArchive', { ...request, target }, toOptions(request, streams))
 }

@@ -38,6 +38,7 @@ const OPEN_TREE_CLONE = 1
 const OPEN_TREE_CLOEXEC = 0o2000000
 const AT_EMPTY_PATH = 0x1000
 const MOVE_MOUNT_F_EMPTY_PATH = 4
+const MOVE_MOUNT_T_EMPTY_PATH = 0x40
 const AT_RECURSIVE = 0x8000
 const MOUNT_ATTR_RDONLY = 1n
 const MOUNT_ATTR_NOSUID_NODEV_NOEXEC = 0xen
@@ -83,7 +84,7 @@ export interface MountCloneOptions {
  * @returns a descriptor that the caller closes
  * @throws the system's error
  */
-function cloneMount(
+export function cloneMount(
   source: string,
   { namespaceFd, mountNamespaceFd, isRecursive, isReadOnly, isInert, refusesLinks }: MountCloneOptions,
 ): number {
@@ -107,6 +108,19 @@ function cloneMount(
   const error = systemError('mount_setattr', source)
   closeSync(tree)
   throw error
+}
+
+/** Mounts the result of `cloneMount` on an open directory or file. @throws the system's error */
+export function attachMount(tree: number, point: number): void {
+  if (libc.moveMount(tree, '', point, '', MOVE_MOUNT_F_EMPTY_PATH | MOVE_MOUNT_T_EMPTY_PATH) < 0)
+    throw systemError('move_mount')
+}
+
+/** Makes an open mount read-only, but not the mounts below it. @throws the system's error */
+export function makeMountReadOnly(fd: number): void {
+  const attributes = Buffer.alloc(ATTRIBUTES_BYTES)
+  attributes.writeBigUInt64LE(MOUNT_ATTR_RDONLY, 0)
+  if (libc.mountSetattr(fd, '', AT_EMPTY_PATH, attributes, ATTRIBUTES_BYTES) < 0) throw systemError('mount_setattr')
 }
 
 /** The size of struct statvfs on 64-bit machines, and the place of its `f_flag`. */
