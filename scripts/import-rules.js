@@ -97,7 +97,7 @@ const SIBLINGS = {
     tar: ['base'],
     disk: ['base'],
     networks: ['base'],
-    releases: [],
+    releases: ['base', 'api-types'],
     volumes: ['base'],
     replication: ['base', 'volumes'],
     'http-routes': ['base', 'api-types'],
@@ -173,10 +173,11 @@ const SIBLINGS = {
   },
   'manager/stacks': {
     images: [],
+    'releases/running': ['images', 'stops'],
     releases: ['images'],
     git: ['releases'],
     runs: ['releases'],
-    stops: ['releases'],
+    stops: ['releases/model'],
     tags: ['releases', 'images'],
   },
   'manager/stacks/releases': {

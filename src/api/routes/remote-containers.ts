@@ -242,7 +242,8 @@ async function findElsewhere(
   if (!matchesLocalId) return remote.find(reference, signal)
   const found = await remote.find(reference, signal).catch((error: unknown) => {
     if (hasCode(error, 'ambiguous-name')) throw error
-    return ignoreFailedRequest(error)
+    ignoreFailedRequest(error)
+    return undefined
   })
   return found?.isByIdPrefix === true ? undefined : found
 }

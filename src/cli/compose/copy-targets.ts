@@ -33,7 +33,8 @@ export async function withCopyTargets(
   if (containers.length > 0) {
     const { Services } = await cli.client().call('GET /stacks/{name}/state', { params: { name: project.stack } })
     const isDown = Services.some(({ Name, IsDown }) => Name === name && IsDown === true)
-    return await work({ containers, areTemporary: isDown || services.some(isJob) })
+    await work({ containers, areTemporary: isDown || services.some(isJob) })
+    return
   }
   const index = Number(options['index'] ?? 0)
   if (index > 1) throw notFound('no-such-replica', `service ${service} has no container with the index ${index}`)
@@ -59,7 +60,9 @@ async function withIdleRun(
     for await (const progress of client.lines('POST /runs/{id}/wait', request)) {
       if (progress.error !== undefined) throw unreachable(progress.error)
       if (progress.State === 'ended') throw unreachable(progress.Message)
-      if (progress.State === 'ready') return await work(ID)
+      if (progress.State !== 'ready') continue
+      await work(ID)
+      return
     }
     throw unreachable('the connection to the cluster has ended')
   } finally {

@@ -41,6 +41,7 @@ async function readRequest(
 ): Promise<ReleaseRequest> {
   const { readProject } = await import('../stack/project.ts')
   // The remarks on the Compose file belong to a deployment.
+  // eslint-disable-next-line @typescript-eslint/no-unsafe-class-instance-assignment -- nor is a redirected process.stderr a terminal
   const stderr = new Writable({ write: (_chunk, _encoding, done) => done() }) as NodeJS.WriteStream
   const scope = { services, withDependencies: false }
   const { request } = await readProject({ ...cli, stderr }, stack, { resolveImage: 'changed' }, false, source, scope)

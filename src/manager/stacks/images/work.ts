@@ -194,8 +194,8 @@ function recordBuild(view: WriteView, images: ReleaseImages, result: ImageBuild)
 
 function noteWarning(view: WriteView, releaseId: string, warning: string): void {
   const release = view.get('release', releaseId)
-  if (release === undefined || release.notes.includes(warning) || release.notes.length >= MAX_NOTES) return
-  view.update('release', { ...release, notes: [...release.notes, warning] })
+  if (release === undefined || release.notes.length >= MAX_NOTES) return
+  view.update('release', { ...release, notes: [...new Set([...release.notes, warning])] })
 }
 
 function updateBuild(view: WriteView, images: ReleaseImages, key: string, change: Partial<ImageBuild>): void {

@@ -1,7 +1,7 @@
 /** Tells the services that keep data from those that can be replaced at any time. */
 import type { Service } from '../../../proto/gen/objects.ts'
-import { listDataMounts } from '../service-spec/data-mounts.ts'
-import { findServiceDatabase } from '../service-spec/databases.ts'
+import { listDataMounts } from './data-mounts.ts'
+import { findServiceDatabase } from './databases.ts'
 
 /** Returns whether a service is a known database, or writes to a volume or a host directory. */
 export function hasData({ spec, data }: Pick<Service, 'spec' | 'data'>): boolean {
