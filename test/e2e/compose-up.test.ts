@@ -131,6 +131,14 @@ test('one volume can be emptied after down', async () => {
   await compose('exec db sh -c "test ! -e /data/mark && test -e /anonymous/mark"')
 })
 
+test('after down, the earlier version does not start while a question about its data is open', async () => {
+  await compose('down db')
+  writeProject({ ...SERVICES, db: { ...SERVICES.db, volumes: ['/anonymous'] } })
+  await assert.rejects(compose('up -d'), /stay down until you decide: .*shop_db/)
+  writeProject()
+  assert.deepEqual(await listRunning(), ['web', 'worker'])
+})
+
 test('--timeout replaces the grace period, and --remove-orphans spares a service behind a profile', async () => {
   const { worker, ...others } = SERVICES
   const stubborn = { ...worker, command: ['sh', '-c', 'trap "" TERM; httpd -f'], stop_grace_period: '1h' }

@@ -4,6 +4,7 @@ import { hasCode, messageOf } from '../../shared/base/errors.ts'
 import type { ComposeFile } from '../../shared/compose/load.ts'
 import type { ProjectRelease } from '../../shared/compose/release.ts'
 import { enableServices, listSelected, narrowRelease } from '../../shared/compose/selection.ts'
+import type { RiskName } from '../../shared/risks/index.ts'
 import type { Cli, CommandSpec, OptionSpec, OptionValues } from '../command.ts'
 import type { ResultCli } from '../json-result.ts'
 import { toLines } from '../output/releases.ts'
@@ -92,6 +93,12 @@ export const up: CommandSpec = {
   },
 }
 
+/**
+ * With an open question about one of these, a stack stays down. Its user may be moving its data, and the earlier
+ * version would accept writes that the confirmed release then leaves behind.
+ */
+const DATA_RISKS: readonly RiskName[] = ['data-loss', 'wrong-files', 'database-corruption']
+
 interface Outcome {
   readonly status: number
   /** The full names of the services to which the command applies. */
@@ -115,9 +122,12 @@ async function deployOrResume(
     return await deploy(recording, project, names, options)
   } catch (error) {
     const { Release: release, Plan: plan } = recording.result ?? {}
-    const hasDeclined = cli.signal.aborted || (hasCode(error, 'unconfirmed') && cli.stdin.isTTY)
+    const asksAboutData = plan?.Questions.some(({ Risk }) => DATA_RISKS.some((name) => name === Risk)) === true
+    const staysDown = hasCode(error, 'unconfirmed') && (cli.stdin.isTTY || asksAboutData)
     const isOtherProject = plan?.Questions.some(({ ID }) => ID === 'other-project') === true
-    if (release === undefined && !hasDeclined && !isOtherProject) await resume(cli, project, names, options)
+    if (release !== undefined || isOtherProject || cli.signal.aborted) throw error
+    if (staysDown) await noteStillDown(cli, project.stack)
+    else await resume(cli, project, names, options)
     throw error
   }
 }
@@ -188,6 +198,13 @@ async function resume(
   } catch (error) {
     cli.stderr.write(toLines([`Cannot make sure that ${stack} runs: ${messageOf(error)}`]))
   }
+}
+
+async function noteStillDown(cli: Cli, stack: string): Promise<void> {
+  const names = await listDown(cli, stack)
+  if (names.length === 0) return
+  const advice = '"essaim compose start" starts their earlier version'
+  cli.stderr.write(toLines([`These services stay down until you decide: ${names.join(', ')}. ${advice}.`]))
 }
 
 async function listDown(cli: Cli, stack: string): Promise<readonly string[]> {

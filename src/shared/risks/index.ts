@@ -14,4 +14,4 @@ export {
   type RiskQuestion,
 } from './assess.ts'
 export { formatRiskLines, groupByRisk } from './group.ts'
-export { RISKS, type RiskResponse } from './table.ts'
+export { RISKS, type RiskName, type RiskResponse } from './table.ts'
