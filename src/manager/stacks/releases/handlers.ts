@@ -26,7 +26,7 @@ import { planRelease, type PlannedRelease } from './planning/plan.ts'
 import { watchRoutes } from './planning/routes.ts'
 import { watch } from './running/recording.ts'
 import { addRelease, contentOf, isDrivenByLeader, isInProgress, listReleases, releaseId } from './model/records.ts'
-import { MAX_CONTENT_BYTES, sizeOf } from './model/records.ts'
+import { isPreparatory, MAX_CONTENT_BYTES, sizeOf } from './model/records.ts'
 import { MAX_NOTES, Run, RunMemory } from './run.ts'
 import { replicasOf } from './model/specs.ts'
 import { describePendingSettings } from './planning/variables/settings.ts'
@@ -291,6 +291,8 @@ function isRepetition(view: ReadView, stack: string, planned: PlannedRelease): b
   const { commit, content } = planned
   const [newest] = listReleases(view, stack)
   if (newest === undefined || planned.hasWork) return false
+  // The record of a rollback discards the images that were built for the next release.
+  if (planned.rollbackTo > 0 && isPreparatory(newest)) return false
   // The files and the commit of a partial release say nothing about the whole stack, so they are not worth a record.
   if (planned.selection !== undefined) return true
   const isWhole = newest.selection === undefined || newest.origin !== ReleaseOrigin.DEPLOY

@@ -1,6 +1,7 @@
 /** Plans the release of `essaim compose build`, which makes images for later releases and changes no service. */
-import { StepKind } from '../../../../../proto/gen/objects.ts'
+import { StepKind, type ImageBuild } from '../../../../../proto/gen/objects.ts'
 import { DesiredStack } from '../../../../../proto/gen/releases.ts'
+import { isShippedPlaceholder } from '../../../../shared/releases/built-images.ts'
 import { listServices } from '../../../stack-index.ts'
 import { findPresentBuild, planBuilds } from '../../images/index.ts'
 import { newStep } from '../model/records.ts'
@@ -40,4 +41,17 @@ export function planBuildSteps(draft: Draft, desired: DesiredStack): ServicePlan
     services: listServices(view, stack).map((service) => toOmittedEntry(draft, service)),
     steps: [...names.map((name) => newStep(StepKind.BUILD, name)), newStep(StepKind.DISTRIBUTE)],
   }
+}
+
+/**
+ * Returns true if the release returns from a newer build to an earlier image. It must then be stored even if it changes
+ * no service, or the next `compose run` would still take the abandoned build.
+ */
+export function discardsBuild({ writer }: Draft, builds: readonly ImageBuild[]): boolean {
+  return builds
+    .filter(({ name }) => !isShippedPlaceholder(name))
+    .some((build) => {
+      const present = findPresentBuild(writer, build)
+      return present !== undefined && present.image !== build.image
+    })
 }

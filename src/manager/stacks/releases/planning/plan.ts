@@ -52,7 +52,7 @@ import { keepOmittedVariables } from './variables/partial.ts'
 import { planVariables } from './variables/plan.ts'
 import { actorOf, type Writer } from '../model/writes.ts'
 import { validateStack } from './validate.ts'
-import { planBuildSteps, toBuildGoal } from './build-only.ts'
+import { discardsBuild, planBuildSteps, toBuildGoal } from './build-only.ts'
 import { planScope } from './partial.ts'
 
 export interface PlannedRelease extends Pick<
@@ -216,7 +216,7 @@ function finishPlan(
   // This may report one more effect, so it comes before the assessment.
   const content = toContent(draft, desired, plan.services)
   const assessment = assessEffects(draft.effects)
-  const hasWork = changesAnything(draft, plan)
+  const hasWork = changesAnything(draft, plan) || discardsBuild(draft, plan.builds)
   const isHarmless = !hasWork && repeatsSettings(draft, content)
   const questions = isHarmless ? [] : [...listClientQuestions(desired), ...assessment.questions]
   const consent = planConsent(view, request, questions)

@@ -188,3 +188,14 @@ test('a deployer builds only for its own stacks', async () => {
   scene.caller = DEPLOYER
   await assert.rejects(scene.begin({ ...project({}, ONLY_BUILD), stack: 'bank' }), { code: 'not-granted' })
 })
+
+test('a deployment or a rollback discards an abandoned build, even if it changes no service', async () => {
+  const scene = await ReleaseScene.start()
+  await deploy(scene, ADMIN, project())
+  for (const request of [project(), project({}, { isPartial: true }), toRollback(1)]) {
+    await deploy(scene, ADMIN, project({}, { ...ONLY_BUILD, ...withContext('unfinished') }))
+    const { Number: number } = await scene.deploy(request)
+    assert.deepEqual((await scene.plan(project({}, { rebuild: RebuildPolicy.MISSING }))).Changes, [])
+    assert.equal((await scene.deploy(request)).Number, number)
+  }
+})
