@@ -94,21 +94,31 @@ export function bringsNewCode(view: ReadView, stack: string, { name, spec, preSt
  */
 export function findMigratingCommand(view: ReadView, deployment: Release): Release | undefined {
   const earlier = listReleases(view, deployment.stack).filter(({ number }) => number < deployment.number)
-  const writes = ({ steps }: Release, name: string): boolean =>
-    steps.some((step) => step.name === name && isWrite(step))
-  const written = contentOf(view, deployment).services.filter(
-    ({ name, preStartOf }) => preStartOf === '' && writes(deployment, name),
-  )
-  const found = written.flatMap(({ name, spec, before }) => {
+  const found = listWrittenServices(view, deployment).flatMap(({ name, spec, before }) => {
     const newCode = listCode(spec).difference(listCode(before))
-    const candidates = listSince(earlier, (each) => isRollback(each) || (isComplete(each) && writes(each, name)))
-    return candidates.filter((release) => {
-      const command = findCommand(contentOf(view, release))
-      if (command === undefined || !isComplete(release) || !writes(release, command.name)) return false
-      // A new service says nothing about the commands of others, which may only share a common image with it.
-      if (before === undefined && command.preStartOf !== name) return false
-      return !listCode(command.spec).isDisjointFrom(newCode)
+    const sinceLastWrite = listSince(earlier, (each) => isRollback(each) || (isComplete(each) && writes(each, name)))
+    return [...newCode].flatMap((item) => {
+      // A command belongs only to the first deployment of its code. The next service may follow weeks later.
+      const candidates = listSince(sinceLastWrite, (release) => hasDeployedCode(view, release, item))
+      return candidates.filter((release) => {
+        const command = findCommand(contentOf(view, release))
+        if (command === undefined || !isComplete(release) || !writes(release, command.name)) return false
+        // A new service says nothing about the commands of others, which may only share a common image with it.
+        if (before === undefined && command.preStartOf !== name) return false
+        return listCode(command.spec).has(item)
+      })
     })
   })
   return earlier.findLast((release) => found.includes(release))
+}
+
+const writes = ({ steps }: Release, name: string): boolean => steps.some((step) => step.name === name && isWrite(step))
+
+function listWrittenServices(view: ReadView, release: Release): readonly ReleaseService[] {
+  return contentOf(view, release).services.filter(({ name, preStartOf }) => preStartOf === '' && writes(release, name))
+}
+
+/** @param item from `listCode` */
+function hasDeployedCode(view: ReadView, release: Release, item: string): boolean {
+  return isVerified(release) && listWrittenServices(view, release).some(({ spec }) => listCode(spec).has(item))
 }

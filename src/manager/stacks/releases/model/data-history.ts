@@ -64,14 +64,25 @@ export function isDeployment(view: ReadView, release: Release): boolean {
 /**
  * Returns the release that `rollback --data` undoes by default.
  *
- * Plain rollbacks and changes of single services are skipped, because users often try those first. So are releases that
- * changed nothing, or failed before they touched the data.
+ * Plain rollbacks, restarts and changes of single services are skipped, because users often try those first. So are
+ * releases that changed nothing, or failed before they touched the data.
  */
 export function findLastDeployment(view: ReadView, stack: string): Release | undefined {
   return listReleases(view, stack).find((release) => {
+    if (isRestart(view, release)) return false
     if (isDeployment(view, release) && release.state === ReleaseState.COMPLETE) return release.steps.some(isChange)
     return hasChangedData(view, release)
   })
+}
+
+/** Returns true for a deployment that has only started the same versions again, as after `compose down`. */
+export function isRestart(view: ReadView, release: Release): boolean {
+  if (release.origin !== ReleaseOrigin.DEPLOY || hasExchangedData(release)) return false
+  const names = release.steps.filter(isChange).map(({ name }) => name)
+  const { services } = contentOf(view, release)
+  const changed = services.filter(({ name, preStartOf }) => preStartOf === '' && names.includes(name))
+  const restartsAny = changed.some(({ endsStop, isRecreated }) => endsStop === true || isRecreated === true)
+  return restartsAny && changed.every(({ spec, before }) => isSameVersion(spec, before))
 }
 
 /** Returns the complete release whose code ran after `release` ended: itself, or the release it rolled back to. */

@@ -31,13 +31,14 @@ import {
   adviseUndo,
   hasExchangedData,
   isDeployment,
+  isRestart,
   listLaterReleases,
   mayHaveMigratedAtStart,
 } from '../model/data-history.ts'
 import type { Draft } from './draft.ts'
 import { findLiveTask } from '../model/observe.ts'
 import { after, sortByNeeds } from '../model/order.ts'
-import { findService, isChange, newStep, releaseId } from '../model/records.ts'
+import { findService, isChange, isVerified, newStep, releaseId } from '../model/records.ts'
 import { runsOnce } from '../model/specs.ts'
 import { findForeignUser, hasPeers, isDatabase, listMainMounts, listMountsOf } from '../model/stack-data.ts'
 import { listUnmanagedData, listWrittenVolumes, writesTo } from '../model/stack-data.ts'
@@ -75,7 +76,7 @@ function findSameRollback(view: ReadView, target: Release, points: readonly Rest
 /** Returns the data target that matches the running code, if a plain rollback has already undone the deployment. */
 function findAfterPlainRollback(view: ReadView, undone: Release): Pick<Release, 'number'> | undefined {
   const current = listLaterReleases(view, undone).findLast(
-    ({ state, origin }) => state === ReleaseState.COMPLETE && origin !== ReleaseOrigin.SERVICES,
+    (release) => isVerified(release) && release.origin !== ReleaseOrigin.SERVICES && !isRestart(view, release),
   )
   const number = current?.rollbackTo ?? 0
   if (number === 0 || number >= undone.number) return undefined

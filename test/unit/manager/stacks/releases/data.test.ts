@@ -17,10 +17,12 @@ import {
 } from '../../../../../proto/gen/objects.ts'
 import { ReleaseRequest } from '../../../../../proto/gen/releases.ts'
 import { CreateRunRequest } from '../../../../../proto/gen/runs.ts'
+import { StackActionRequest } from '../../../../../proto/gen/stops.ts'
 import { writePointResult } from '../../../../../src/manager/volumes/points.ts'
 import { SLOT_VOLUMES_LEVEL } from '../../../../../src/shared/base/feature-level.ts'
 import { STACK_LABEL } from '../../../../../src/shared/base/stack-labels.ts'
-import { ReleaseScene, toRollback, type ServiceSketch, type StackSketch } from '../../../../sim/release-scene.ts'
+import { START_STOPPED } from '../../../../../src/shared/releases/choices.ts'
+import { ReleaseScene, toRequest, toRollback, type ServiceSketch, type StackSketch } from '../../../../sim/release-scene.ts'
 import { at } from '../../../../sim/tag-scene.ts'
 import { volumeWorkers } from '../../../../sim/volume-worker.ts'
 import { shop, startsOf, toRunRequest } from './shop.ts'
@@ -484,4 +486,28 @@ test('a command with new code does not start without its restore point', async (
   assert.match(failed.Error ?? '', /its disk is full/)
   const request = CreateRunRequest.create({ stack: 'shop', service: 'web', release: failed.Number })
   await assert.rejects(scene.ask(ControlService.createRun, request), { code: 'cannot-run' })
+})
+
+test('a rollback with data undoes the upgrade, and not the down and up that the user has tried first', async () => {
+  const scene = await startShop()
+  await scene.deploy(version(2))
+  await scene.ask(ControlService.stopStack, StackActionRequest.create({ stack: 'shop', isDown: true }))
+  await scene.run(5_000)
+  await scene.deploy({ ...toRequest(version(2)), confirmed: [START_STOPPED] })
+  assert.equal((await scene.begin(WITH_DATA)).RollbackTo, 1)
+})
+
+test('a rollback with data keeps a command whose code an earlier deployment has already brought', async () => {
+  const scene = await startShop()
+  await scene.deploy(toRunRequest(version(2), 'web'))
+  const { Number: upgrade } = await scene.deploy(version(1, { web: { image: 'app:2' } }))
+  await scene.deploy(version(2))
+  assert.equal((await scene.begin(WITH_DATA)).RollbackTo, upgrade)
+})
+
+test('a rollback with data follows a plain rollback, even after the release of a console', async () => {
+  const scene = await startShop()
+  for (const request of [version(2), version(3), toRollback(1)]) await scene.deploy(request)
+  await scene.deploy(toRunRequest(version(1, { web: { network: 'other' } }), 'web'))
+  assert.equal((await scene.begin(WITH_DATA)).RollbackTo, 1)
 })
