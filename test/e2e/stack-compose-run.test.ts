@@ -81,11 +81,16 @@ test('a rollback with data after the next up returns to before the migration', a
   assert.equal(await readProduction(), 'v1\nv1')
 })
 
-test('up brings back the deployed files that a command has replaced', async () => {
+test('a command asks before it replaces the files of a running service, and up or a rollback brings them back', async () => {
   await shell('mkdir data; echo deployed >data/page; git init -q; git add data; essaim compose up -d')
-  assert.equal(await shell('echo draft >data/page; essaim compose run --rm web cat /data/page'), 'draft')
-  await shell('git checkout data; essaim compose up -d')
-  assert.equal(await shell('essaim exec shop_web cat /data/page'), 'deployed')
+  const deployed = Math.max(...(await listReleases()).split('\n').map(Number))
+  await assert.rejects(shell('echo draft >data/page; essaim compose run --rm web true'), /go live in shop_web: page/)
+  const withOtherRelease = 'essaim compose up -d --force-recreate cache; essaim compose up -d'
+  for (const undo of [withOtherRelease, `essaim stack rollback shop ${deployed}`]) {
+    assert.equal(await shell('echo draft >data/page; essaim compose run --rm --build web cat /data/page'), 'draft')
+    await shell(`git checkout data; ${undo}`)
+    assert.equal(await shell('essaim exec shop_web cat /data/page'), 'deployed')
+  }
 })
 
 test('--volume sends local files, and gives a deployer no directory of a node', async () => {

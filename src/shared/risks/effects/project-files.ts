@@ -141,6 +141,15 @@ export const PROJECT_FILE_EFFECTS = {
       `a node has not said whether tasks have changed the files of ${directory}; ${describeKeptVersions(volume)}`,
   }),
 
+  'live-files': defineEffect<{ volume: string; directory: string; services: readonly string[]; files: string }>({
+    risk: 'wrong-version',
+    when: '`compose run` without `--build` changes the files of a running service',
+    id: ({ volume }) => `live-files:${volume}`,
+    describe: ({ directory, services, files }) =>
+      `your changes in ${directory} would immediately go live in ${services.join(', ')}${files && `: ${files}`}. ` +
+      '"essaim stack run" uses the deployed files instead. A script that upgrades can always pass --build',
+  }),
+
   'files-of-command': defineEffect<{ service: string; directory: string }>({
     risk: 'side-effect',
     describe: ({ service, directory }) =>

@@ -5,6 +5,7 @@ import { imagesIn, nameOf } from '../../../../shared/access/index.ts'
 import { containerOf } from '../../../service-state.ts'
 import { listServices } from '../../../stack-index.ts'
 import type { ReadView } from '../../../store/index.ts'
+import { isSameTask } from '../../../task-rules/same-spec.ts'
 import { contentOf, findService, isPreparatory, isVerified, isWrite, listReleases } from './records.ts'
 import { seedsOf } from './specs.ts'
 
@@ -59,14 +60,18 @@ export function listCommandSpecs(
 
 /** Returns whether commands have left another version of the project's files in one of the spec's volumes. */
 export function hasDisplacedSeeds(view: ReadView, stack: string, spec: ServiceSpec | undefined): boolean {
-  const own = seedsOf(spec)
-  if (own.size === 0) return false
-  const releases = listSince(listReleases(view, stack), isVerified).filter(isComplete)
-  const commands = releases.flatMap((release) => findCommand(contentOf(view, release)) ?? [])
-  return [...own].some(([volume, { image }]) => {
+  return [...seedsOf(spec)].some(([volume, { image }]) => {
+    const releases = listSince(listReleases(view, stack), (release) => hasWrittenSeed(view, release, volume))
+    const commands = releases.filter(isComplete).flatMap((release) => findCommand(contentOf(view, release)) ?? [])
     const [written] = commands.flatMap((command) => seedsOf(command.spec).get(volume) ?? [])
     return written !== undefined && written.image !== image
   })
+}
+
+/** Returns whether a release has started a new task of a service, which has written its files into the volume. */
+function hasWrittenSeed(view: ReadView, release: Release, volume: string): boolean {
+  const users = listWrittenServices(view, release).filter(({ spec }) => seedsOf(spec).has(volume))
+  return isVerified(release) && users.some(({ spec, before }) => !isSameTask(spec?.task, before?.task))
 }
 
 /** Returns whether a command has an image or files that have not run on the stack's present data. */

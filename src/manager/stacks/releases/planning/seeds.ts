@@ -9,8 +9,8 @@ import type {
   Service,
   ServiceSpec,
 } from '../../../../../proto/gen/objects.ts'
-import type { DesiredStack, SeedChange } from '../../../../../proto/gen/releases.ts'
-import { imagesIn } from '../../../../shared/access/index.ts'
+import { RebuildPolicy, type DesiredStack, type SeedChange } from '../../../../../proto/gen/releases.ts'
+import { imagesIn, nameOf } from '../../../../shared/access/index.ts'
 import type { ReleaseFieldChange } from '../../../../shared/api-types/releases.ts'
 import { failedPrecondition } from '../../../../shared/base/errors.ts'
 import { isPlaceholder, isShippedPlaceholder } from '../../../../shared/releases/built-images.ts'
@@ -19,7 +19,7 @@ import { containerOf } from '../../../service-state.ts'
 import { listServices } from '../../../stack-index.ts'
 import { isDeletedForSpace, seemsLost } from '../../images/index.ts'
 import { hasDisplacedSeeds } from '../model/commands.ts'
-import { seedsOf, withContainer } from '../model/specs.ts'
+import { runsOnce, seedsOf, withContainer } from '../model/specs.ts'
 import type { Draft } from './draft.ts'
 import { isFromOldClient, protectsUntracked } from './untracked.ts'
 
@@ -112,6 +112,7 @@ export function planSeeds(
     if (protectsUntracked(draft, desired)) askAboutUntrackedFiles(draft, changed)
     reportKeptFiles(draft, changed)
     if (isRunning) continue
+    if (isCommandWithoutBuild(desired)) askAboutLiveFiles(draft, changed, existing)
     const kind = desired.run === undefined ? 'returning-files' : 'files-of-command'
     for (const { name } of services.filter(({ isLeftover, spec }) => isLeftover && seedsOf(spec).has(volume)))
       draft.report({ kind, service: name, directory: seed.directory })
@@ -171,6 +172,20 @@ function askAboutFiles(draft: Draft, { volume, seed: { directory }, reports }: C
     'deleted',
   )
   if (deleted !== '' && !draft.isRollback) draft.report({ kind: 'deleted-files', volume, directory, files: deleted })
+}
+
+/** With `run --build`, the user has asked for the code of this machine. */
+const isCommandWithoutBuild = ({ run, rebuild }: DesiredStack): boolean =>
+  run !== undefined && rebuild !== RebuildPolicy.CHANGED
+
+/** A console must not publish a laptop's unfinished edits, because nothing verifies them or rolls them back. */
+function askAboutLiveFiles(draft: Draft, { volume, seed, reports }: ChangedVolume, existing: readonly Service[]): void {
+  const running = existing.filter(({ spec, stop, setup }) => !runsOnce(spec) && !stop?.isWhole && !setup?.isDone)
+  const services = running.filter(({ spec }) => seedsOf(spec).has(volume)).map(nameOf)
+  const files = [formatPaths(reports, 'written'), formatPaths(reports, 'deleted')].filter(Boolean).join(', ')
+  const mayChange = files !== '' || reports.some(({ isUnknown }) => isUnknown)
+  if (services.length > 0 && mayChange)
+    draft.report({ kind: 'live-files', volume, directory: seed.directory, services: services.sort(), files })
 }
 
 function askAboutUntrackedFiles(draft: Draft, { volume, seed, reports }: ChangedVolume): void {

@@ -26,12 +26,13 @@ export function planStart<Entry extends ReleaseService>(
   )
   const followsRestart = keepsRunning && hasReplacedDependency && !runsOnce(entry.spec)
   const endsStop = current?.stop !== undefined
-  if (endsStop || followsRestart) draft.untouched.delete(entry.name)
   const wasDown = current?.stop?.isDown === true
   // Only a new task writes the project's files again, after a command has replaced them.
   const lacksItsFiles = [current?.spec, entry.spec].every((spec) => hasDisplacedSeeds(view, stack, spec))
-  const isRecreated =
-    current !== undefined && (wasDown || (draft.kind === 'desired' && (entry.isRecreated === true || lacksItsFiles)))
+  const isDeployment = draft.kind === 'desired'
+  const restoresFiles = lacksItsFiles && (isDeployment || (draft.isRollback && keepsRunning))
+  if (endsStop || followsRestart || restoresFiles) draft.untouched.delete(entry.name)
+  const isRecreated = current !== undefined && (wasDown || restoresFiles || (isDeployment && entry.isRecreated === true))
   return {
     ...entry,
     endsStop: endsStop || undefined,
