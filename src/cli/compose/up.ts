@@ -139,7 +139,8 @@ async function deploy(
   options: OptionValues,
 ): Promise<Outcome> {
   const { stack } = project
-  const [finished, down] = await Promise.all([listFinished(cli, project), listDown(cli, stack)])
+  const [finished, states] = await Promise.all([listFinished(cli, project), readStates(cli, stack)])
+  const down = states.filter(({ IsDown }) => IsDown).map(({ Name }) => Name)
   const existing = project.services.map(({ Spec }) => Spec.Name).filter((name) => !down.includes(name))
 
   let selected: readonly string[] = []
@@ -152,7 +153,9 @@ async function deploy(
   }
   const edit = (file: ComposeFile) => withScales(file, options)
   const scope = { services: names, withDependencies: options['deps'] !== false, edit, adjust }
-  const status = await deployProject(cli, { ...project, scope }, toDeployOptions(options))
+  // A cluster of version 0.4 has no states, and refuses the consent to start stopped services.
+  const startsStopped = states.length > 0
+  const status = await deployProject(cli, { ...project, scope }, { ...toDeployOptions(options), startsStopped })
   return { status, selected, release: cli.result?.Plan?.Changes.length === 0 ? undefined : cli.result?.Release }
 }
 
