@@ -72,8 +72,12 @@ function listNeededReleases(view: ReadView, releases: readonly Release[]): reado
   const [running, ...earlier] = complete.sort((a, b) => b.number - a.number)
   if (running === undefined) return open
   const listImages = (release: Release): readonly string[] => listReleaseSpecs(view, release).flatMap(listPinnedImages)
-  const runningImages = listImages(running)
-  const lastGood = earlier.findIndex((release) => listImages(release).some((image) => !runningImages.includes(image)))
+  // A rollback does not return to the release of a build or a command.
+  const deployed = complete.filter(({ origin }) => origin !== ReleaseOrigin.BUILD && origin !== ReleaseOrigin.RUN)
+  const runningImages = listImages(deployed[0] ?? running)
+  const lastGood = earlier.findIndex(
+    (release) => deployed.includes(release) && listImages(release).some((image) => !runningImages.includes(image)),
+  )
   // Keep the releases in between too. A release that only scaled a service has no builds, so the base images are
   // recorded in an earlier release.
   return [...open, running, ...(lastGood === -1 ? earlier : earlier.slice(0, lastGood + 1))]

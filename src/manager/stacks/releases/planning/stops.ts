@@ -32,7 +32,8 @@ export function planStart<Entry extends ReleaseService>(
   const isDeployment = draft.kind === 'desired'
   const restoresFiles = lacksItsFiles && (isDeployment || (draft.isRollback && keepsRunning))
   if (endsStop || followsRestart || restoresFiles) draft.untouched.delete(entry.name)
-  const isRecreated = current !== undefined && (wasDown || restoresFiles || (isDeployment && entry.isRecreated === true))
+  const isRecreated =
+    current !== undefined && (wasDown || restoresFiles || (isDeployment && entry.isRecreated === true))
   return {
     ...entry,
     endsStop: endsStop || undefined,

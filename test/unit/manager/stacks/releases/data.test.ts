@@ -22,7 +22,13 @@ import { writePointResult } from '../../../../../src/manager/volumes/points.ts'
 import { SLOT_VOLUMES_LEVEL } from '../../../../../src/shared/base/feature-level.ts'
 import { STACK_LABEL } from '../../../../../src/shared/base/stack-labels.ts'
 import { START_STOPPED } from '../../../../../src/shared/releases/choices.ts'
-import { ReleaseScene, toRequest, toRollback, type ServiceSketch, type StackSketch } from '../../../../sim/release-scene.ts'
+import {
+  ReleaseScene,
+  toRequest,
+  toRollback,
+  type ServiceSketch,
+  type StackSketch,
+} from '../../../../sim/release-scene.ts'
 import { at } from '../../../../sim/tag-scene.ts'
 import { volumeWorkers } from '../../../../sim/volume-worker.ts'
 import { shop, startsOf, toRunRequest } from './shop.ts'

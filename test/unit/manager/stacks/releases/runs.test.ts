@@ -5,8 +5,10 @@ import { ControlService } from '../../../../../proto/gen/control.ts'
 import { ApiSettings, StoredUser, Volume } from '../../../../../proto/gen/objects.ts'
 import { CreateRunRequest, RunStatus } from '../../../../../proto/gen/runs.ts'
 import { withConstraint } from '../../../../../src/manager/stacks/releases/model/specs.ts'
+import { listSpare } from '../../../../../src/manager/stacks/images/kept.ts'
 import { STACK_LABEL } from '../../../../../src/shared/base/stack-labels.ts'
 import { ReleaseScene, toRollback, type StackSketch } from '../../../../sim/release-scene.ts'
+import { at } from '../../../../sim/tag-scene.ts'
 import { volumeWorkers } from '../../../../sim/volume-worker.ts'
 import { grant } from '../../../shared/access/team.ts'
 import { toRunRequest } from './shop.ts'
@@ -206,4 +208,13 @@ test('a command waits for a dependency that should be healthy, unless it has --n
   const project = toRunRequest({ services }, 'web', 'db')
   assert.equal((await follow(scene, await create(scene, { project }))).message, 'starting shop_db')
   assert.equal((await follow(scene, await create(scene, { project, noDeps: true }))).state, 'ready')
+})
+
+test("commands do not make the images of a rollback's target dispensable", async () => {
+  const scene = await ReleaseScene.start()
+  const toStack = (version: number) => ({ services: { web: { image: at('app:1', version) } } })
+  for (const version of [1, 2]) await scene.deploy(toStack(version))
+  await scene.deploy(toRunRequest(toStack(3), 'web'))
+  await scene.deploy({ services: { web: { ...toStack(2).services.web, args: ['edited'] } } })
+  assert.deepEqual(listSpare(scene.view).spareImages, [])
 })
