@@ -14,7 +14,7 @@ import type { Random } from '../../../../shared/base/random.ts'
 import { REPLICAS_LEVEL } from '../../../../shared/base/feature-level.ts'
 import { actAs, type Actor } from '../../../control/as-user.ts'
 import { find } from '../../../control/references.ts'
-import { addService, changeService } from '../../../control/services.ts'
+import { addService, changeService, loginFor } from '../../../control/services.ts'
 import { validateServiceSpec } from '../../../control/validate/service.ts'
 import { containerOf, withComposeKeys } from '../../../service-state.ts'
 import { removeService, type SpecChange } from '../../../service-versions.ts'
@@ -24,7 +24,7 @@ import { mayStartFirst } from '../../../task-rules/start-first.ts'
 import { withPermissionToLeave } from '../../../volumes/index.ts'
 import { listServices } from '../../../stack-index.ts'
 import { findService } from './records.ts'
-import { runsOnce } from './specs.ts'
+import { runsOnce, withContainer } from './specs.ts'
 
 export interface Writer {
   /** The whole store. */
@@ -80,7 +80,8 @@ export function deployService(
   const actor = actorOf(writer, images)
   const found = findService(view, stack, entry.name)
   const storesKeys = (view.cluster()?.featureLevel ?? 0) >= REPLICAS_LEVEL
-  const spec = actor.claimService(storesKeys ? entry.spec : withComposeKeys(entry.spec, undefined), found?.id)
+  const sent = withOwnersLogin(writer, entry.spec, entry.preStartOf)
+  const spec = actor.claimService(storesKeys ? sent : withComposeKeys(sent, undefined), found?.id)
   validateServiceSpec(spec)
   if (found && becomesJob(found.spec, spec)) removeService(actor.view, found.id)
   const current = found && view.get('service', found.id)
@@ -102,6 +103,17 @@ export function deployService(
     acceptedPorts: entry.acceptedPorts,
   }))
   return { service, warnings }
+}
+
+/**
+ * Gives a command or a step of `pre_start` the stored registry login of its service. It is created each time, so it
+ * has none of its own to keep.
+ * @param owner the name of that service; '' for any other spec
+ */
+function withOwnersLogin({ view, stack }: Writer, spec: ServiceSpec, owner: string): ServiceSpec {
+  const container = containerOf(spec)
+  if (owner === '' || container?.registryAuth !== '') return spec
+  return withContainer(spec, { registryAuth: loginFor(container.image, findService(view, stack, owner)?.spec) })
 }
 
 /**

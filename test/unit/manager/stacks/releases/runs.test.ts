@@ -218,3 +218,15 @@ test("commands do not make the images of a rollback's target dispensable", async
   await scene.deploy({ services: { web: { ...toStack(2).services.web, args: ['edited'] } } })
   assert.deepEqual(listSpare(scene.view).spareImages, [])
 })
+
+test("a command gets its service's registry login, but only for the same registry", async () => {
+  const scene = await ReleaseScene.start()
+  await scene.deploy({ services: { web: { image: 'private.example/app:1', login: 'sesame' } } })
+  const getsLogin = async (image: string): Promise<boolean> => {
+    const { Number: release } = await scene.deploy(toRunRequest({ services: { web: { image } } }, 'web'))
+    const id = await create(scene, { release })
+    return JSON.stringify(scene.view.get('task', id)?.spec).includes('sesame')
+  }
+  assert.equal(await getsLogin('private.example/app:2'), true)
+  assert.equal(await getsLogin('other.example/app:2'), false)
+})
