@@ -198,9 +198,18 @@ async function resume(
     if (Services.length === 0) return
     cli.stderr.write(`The project cannot be deployed, so ${stack} starts again as it was before "down".\n`)
     await runStackAction(cli, stack, 'start', { Services, NoDeps: options['deps'] === false })
+    await noteMigratedData(cli, stack)
   } catch (error) {
     cli.stderr.write(toLines([`Cannot make sure that ${stack} runs: ${messageOf(error)}`]))
   }
+}
+
+async function noteMigratedData(cli: Cli, stack: string): Promise<void> {
+  const releases = await cli.client().call('GET /stacks/{name}/releases', { params: { name: stack } })
+  const last = releases.find(({ State, Origin }) => State === 'complete' && Origin !== 'build')
+  if (last?.Steps.some(({ IsCommand }) => IsCommand) !== true) return
+  const advice = `"essaim stack rollback --data ${stack}" takes it back`
+  cli.stderr.write(`The command of release ${last.Number} may have migrated the data already; ${advice}.\n`)
 }
 
 async function noteStillDown(cli: Cli, stack: string): Promise<void> {

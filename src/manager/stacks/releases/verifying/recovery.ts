@@ -1,13 +1,15 @@
 /** Checks that the routes recover after an automatic rollback. The earlier code may not work on the changed data. */
-import { StepKind, TaskState, type ReleaseStep, type Service, type Task } from '../../../../../proto/gen/objects.ts'
+import { ReleaseOrigin, StepKind, TaskState, type ReleaseStep, type Service, type Task } from '../../../../../proto/gen/objects.ts'
 import { nameOf } from '../../../../shared/access/index.ts'
 import { findTaskCause } from '../../../../shared/causes/tasks.ts'
 import { findPhase } from '../../../release-stages.ts'
 import { createdAtMs, stateOf } from '../../../task-rules/task-life.ts'
 import { isWorse, MIN_REQUESTS, sumResponses } from './responses.ts'
 import { describeEffect } from '../../../../shared/risks/index.ts'
+import { listMigrationRuns } from '../../../volumes/index.ts'
+import { findMigratingCommand } from '../model/commands.ts'
 import { adviseDataRollback, adviseFurtherBack, findCodeAfter, findStateBefore } from '../model/data-history.ts'
-import { hasAllPoints, mayHaveMigratedAtStart } from '../model/data-history.ts'
+import { hasAllPoints, mayHaveMigratedAtStart, toRemainingMigration } from '../model/data-history.ts'
 import { isWrite } from '../model/records.ts'
 import { listReports, listRouted, measureStageMs, readStages } from './route-reports.ts'
 import type { Run } from '../run.ts'
@@ -72,10 +74,16 @@ function adviseOnData({ view, release }: Pick<Run, 'view' | 'release'>): string 
 /** Adds advice on `rollback --data` to a failed release, if it may have changed data that has restore points. */
 export function noteDataRollback(run: Run): void {
   const { view, release } = run
+  // After `compose run`, the earlier code runs on migrated data even if this release has written nothing.
+  const command = release.origin === ReleaseOrigin.DEPLOY ? findMigratingCommand(view, release) : undefined
+  const migrations = command ? listMigrationRuns(view, command) : []
+  for (const migration of migrations) run.note(describeEffect(toRemainingMigration(migration)))
+
   const before = findStateBefore(view, release)
-  if (before === undefined || !hasAllPoints(view, release)) return
+  if (before === undefined || !hasAllPoints(view, command ?? release)) return
   const written = release.steps.filter((step) => isWrite(step) && step.startedAtMs > 0)
-  if (mayHaveMigratedAtStart(release) && written.every((step) => hasNeverRun(run, step))) return
+  const hasRunNothing = mayHaveMigratedAtStart(release) && written.every((step) => hasNeverRun(run, step))
+  if (command === undefined && hasRunNothing) return
   run.note(describeEffect(adviseDataRollback(view, before)))
   const code = findCodeAfter(view, before)
   if (code === undefined || code.number === before.number || !hasAllPoints(view, before)) return

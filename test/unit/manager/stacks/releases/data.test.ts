@@ -517,3 +517,10 @@ test('a rollback with data follows a plain rollback, even after the release of a
   await scene.deploy(toRunRequest(version(1, { web: { network: 'other' } }), 'web'))
   assert.equal((await scene.begin(WITH_DATA)).RollbackTo, 1)
 })
+
+test('a deployment that ends before it has written names the command that has already migrated the data', async () => {
+  const scene = await startShop()
+  await scene.deploy(toRunRequest(version(2), 'web'))
+  const { Notes } = await scene.end(await scene.cancel(await scene.begin(version(2))))
+  assert.match(Notes.join(), /shop_web-run of release 2 stays in place.*rollback --data shop 1/)
+})
