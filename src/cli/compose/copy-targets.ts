@@ -3,7 +3,7 @@ import { failedPrecondition, notFound } from '../../shared/base/errors.ts'
 import { toPlainText } from '../../shared/base/safe-text.ts'
 import type { Cli, OptionValues } from '../command.ts'
 import { toServiceName, type OpenedProject } from './project.ts'
-import { isJob, listReplicas, selectIndex } from './replicas.ts'
+import { isJob, listReplicas, selectIndex, readStates } from './replicas.ts'
 
 export interface CopyTargets {
   /** The ids of their tasks, in the order of the replicas. Never empty. */
@@ -31,8 +31,8 @@ export async function withCopyTargets(
   const replicas = selectIndex(await listReplicas(cli, services), options)
   const containers = replicas.filter(({ task }) => task.Status.ContainerStatus?.ContainerID).map(({ task }) => task.ID)
   if (containers.length > 0) {
-    const { Services } = await cli.client().call('GET /stacks/{name}/state', { params: { name: project.stack } })
-    const isDown = Services.some(({ Name, IsDown }) => Name === name && IsDown === true)
+    const states = await readStates(cli, project.stack)
+    const isDown = states.some(({ Name, IsDown }) => Name === name && IsDown === true)
     await work({ containers, areTemporary: isDown || services.some(isJob) })
     return
   }

@@ -9,7 +9,14 @@ import { LIST_FORMAT } from '../shared-options.ts'
 import { listServiceKeys } from './files.ts'
 import { findServices, openProject, type OpenedProject } from './project.ts'
 import { containerIdOf, createFields, PS_COLUMNS, stateOf, type PsRow } from './ps-rows.ts'
-import { listReplicas, MAX_CONCURRENT_CALLS, toContainerName, toServiceKey, type ComposeReplica } from './replicas.ts'
+import {
+  listReplicas,
+  MAX_CONCURRENT_CALLS,
+  toContainerName,
+  toServiceKey,
+  type ComposeReplica,
+  readStates,
+} from './replicas.ts'
 
 const ACTIVE_STATES = ['paused', 'restarting', 'running', 'unknown']
 const STATES = [...ACTIVE_STATES, 'created', 'dead', 'exited', 'removing']
@@ -63,12 +70,9 @@ async function listShownReplicas(
   const declared = options['orphans'] === false ? listServiceKeys(project.source) : undefined
   const services = findServices(project, names).filter((service) => declared?.includes(toServiceKey(service)) ?? true)
   if (services.length === 0) return []
-  const [replicas, state] = await Promise.all([
-    listReplicas(cli, services),
-    cli.client().call('GET /stacks/{name}/state', { params: { name: project.stack } }),
-  ])
+  const [replicas, states] = await Promise.all([listReplicas(cli, services), readStates(cli, project.stack)])
   // After `down`, Compose has no containers. Those of a stack only wait for the next release to discard them.
-  const down = state.Services.filter(({ IsDown, State }) => IsDown && State === 'stopped').map(({ Name }) => Name)
+  const down = states.filter(({ IsDown, State }) => IsDown && State === 'stopped').map(({ Name }) => Name)
   const present = replicas.filter(({ service }) => !down.includes(service.Spec.Name))
   return present.sort((a, b) => toContainerName(a).localeCompare(toContainerName(b), 'en', { numeric: true }))
 }

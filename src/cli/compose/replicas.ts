@@ -1,4 +1,6 @@
 /** Presents the tasks of a stack as Compose's containers: one for each replica, without the history of its slot. */
+import type { ServiceState } from '../../shared/api-types/stops.ts'
+import { hasClass } from '../../shared/base/errors.ts'
 import { STACK_LABEL, stackOf } from '../../shared/base/stack-labels.ts'
 import type { Cli, OptionSpec, OptionValues } from '../command.ts'
 import type { ServiceObject, TaskObject } from '../swarm-types.ts'
@@ -84,4 +86,15 @@ function toState(task: TaskObject): ComposeReplica['state'] {
 export function toContainerName({ service, index }: ComposeReplica): string {
   const numbered = `${stackOf(service.Spec.Labels)}-${toServiceKey(service)}-${index}`
   return index === 1 ? (service.ComposeKeys?.ContainerName ?? numbered) : numbered
+}
+
+/** Returns no states on a cluster of version 0.4, which cannot stop services. @throws the errors of the route */
+export async function readStates(cli: Cli, stack: string): Promise<readonly ServiceState[]> {
+  try {
+    return (await cli.client().call('GET /stacks/{name}/state', { params: { name: stack }, signal: cli.signal }))
+      .Services
+  } catch (error) {
+    if (hasClass(error, 'not-found', 'not-implemented')) return []
+    throw error
+  }
 }

@@ -1,6 +1,5 @@
 /** What `essaim compose up` does after its release: it waits for the services, or shows their logs. */
 import { setTimeout as delay } from 'node:timers/promises'
-import type { ServiceState } from '../../shared/api-types/stops.ts'
 import { conflict, hasClass } from '../../shared/base/errors.ts'
 import type { Cli, OptionValues } from '../command.ts'
 import { printLogs } from './logs.ts'
@@ -10,17 +9,6 @@ import { isJob, listReplicas, toServiceKey } from './replicas.ts'
 const STATE_POLL_MS = 200
 /** It is also the time that the last lines of a container get to arrive. */
 const EXIT_POLL_MS = 2_000
-
-/** Returns no states on a cluster of version 0.4, which cannot stop services. @throws the errors of the route */
-export async function readStates(cli: Cli, stack: string): Promise<readonly ServiceState[]> {
-  try {
-    return (await cli.client().call('GET /stacks/{name}/state', { params: { name: stack }, signal: cli.signal }))
-      .Services
-  } catch (error) {
-    if (hasClass(error, 'not-found', 'not-implemented')) return []
-    throw error
-  }
-}
 
 /**
  * Waits until the project's `services` are healthy. A release has verified only those that it has changed.

@@ -12,9 +12,9 @@ import { CONFIRM, SKIP_CHECK, STORE_VARIABLES, UNTRACKED } from '../stack/option
 import { deployProject, IMAGE_OPTIONS } from '../stack/release-commands.ts'
 import { NO_DEPS, runStackAction, TIMEOUT } from '../stack/stops.ts'
 import { findServices, loadProject, openProject, toServiceName, type OpenedProject } from './project.ts'
-import { isJob, listReplicas, listServices } from './replicas.ts'
+import { isJob, listReplicas, listServices, readStates } from './replicas.ts'
 import { checkUpFlags, PULL_POLICIES, withScales, withUpFlags } from './up-scope.ts'
-import { attach, awaitReady, readStates } from './up-watch.ts'
+import { attach, awaitReady } from './up-watch.ts'
 
 const OPTIONS: readonly OptionSpec[] = [
   { flags: '--always-recreate-deps', help: 'Replace the containers of the dependencies too' },

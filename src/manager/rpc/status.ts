@@ -46,6 +46,8 @@ const CLASS_OF: ReadonlyMap<number, ErrorClass> = new Map<number, ErrorClass>([
   [grpcStatus.UNAUTHENTICATED, 'unauthenticated'],
 ])
 
+const UPGRADE_ADVICE = 'it may run an earlier version of Essaim, so finish the upgrade first'
+
 interface WireDetail {
   readonly class: ErrorClass
   readonly code: string
@@ -90,7 +92,7 @@ export function fromServiceError(error: unknown): EssaimError {
   return new EssaimError({
     class: CLASS_OF.get(error.code) ?? 'internal',
     code: 'rpc-failed',
-    message: error.details,
+    message: error.code === grpcStatus.UNIMPLEMENTED ? `${error.details}; ${UPGRADE_ADVICE}` : error.details,
     facts: { grpcStatus: error.code },
     cause: error,
   })

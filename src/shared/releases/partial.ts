@@ -15,6 +15,6 @@ export function requirePartialReleases(featureLevel: number): void {
   requireLevel(
     featureLevel,
     PARTIAL_RELEASES_LEVEL,
-    '"compose build", and the service names and options of "compose up", work',
+    '"compose build", "compose run", and the service names and options of "compose up", work',
   )
 }

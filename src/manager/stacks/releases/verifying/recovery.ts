@@ -1,5 +1,12 @@
 /** Checks that the routes recover after an automatic rollback. The earlier code may not work on the changed data. */
-import { ReleaseOrigin, StepKind, TaskState, type ReleaseStep, type Service, type Task } from '../../../../../proto/gen/objects.ts'
+import {
+  ReleaseOrigin,
+  StepKind,
+  TaskState,
+  type ReleaseStep,
+  type Service,
+  type Task,
+} from '../../../../../proto/gen/objects.ts'
 import { nameOf } from '../../../../shared/access/index.ts'
 import { findTaskCause } from '../../../../shared/causes/tasks.ts'
 import { findPhase } from '../../../release-stages.ts'
