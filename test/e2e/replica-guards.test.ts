@@ -39,7 +39,7 @@ test('the container of a rejected task cannot be started, and does not hide the 
   const id = await findId()
   await assert.rejects(run(`essaim service update --env-add PGDATA=${DATA}/other shop_db`))
   const rejected = await run('docker ps --latest --quiet --filter status=created')
-  await assert.rejects(run(`docker start ${rejected}`), /its task has ended/)
+  await assert.rejects(run(`docker start ${rejected}`), /its task has been replaced, has never run/)
   await run('docker stop shop_db.1')
   assert.equal(await findId(), id)
 })
