@@ -25,6 +25,9 @@ export const DATABASES_LEVEL = 7
 /** Below this level, users had grants of their own. A restored backup of a cluster may have such a level. */
 export const DELEGATION_LEVEL = 10
 
+/** Below this level, a node did not report the volumes of its images. A restored backup may describe such a node. */
+export const SLOT_VOLUMES_LEVEL = 10
+
 /** Needed to grant a volume read-only or a port on one address, and to store which grants need a review. */
 export const NARROW_GRANTS_LEVEL = 11
 
@@ -42,9 +45,6 @@ export const COMPOSE_RUN_LEVEL = 11
 
 /** From this level on, an upgrade records the volumes for whose restore points it has waited in vain. */
 export const SLOW_POINTS_LEVEL = 11
-
-/** Needed for slot volumes. An earlier build would create an empty volume instead of adopting the anonymous one. */
-export const SLOT_VOLUMES_LEVEL = 10
 
 /** Needed for a seed that has only a manifest. An earlier build would delete all its files without a question. */
 export const SEED_MANIFEST_LEVEL = 11

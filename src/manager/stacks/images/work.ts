@@ -21,7 +21,6 @@ import {
 import { inStack, mayDeploy } from '../../../shared/access/index.ts'
 import { toUploadScope } from '../../../shared/releases/built-images.ts'
 import { permissionDenied } from '../../../shared/base/errors.ts'
-import { SLOT_VOLUMES_LEVEL } from '../../../shared/base/feature-level.ts'
 import { listAddressesOf } from '../../node-addresses.ts'
 import { isPreview } from '../../previews.ts'
 import { defineSelection, type ReadView, type WriteView } from '../../store/index.ts'
@@ -183,11 +182,10 @@ export function recordResult(view: WriteView, { result, hiddenFiles, warning, ..
  * report deletes the build's spec, which contains secrets.
  */
 function recordBuild(view: WriteView, images: ReleaseImages, result: ImageBuild): void {
-  const { key, image, architecture, bases, hasTriggers } = result
+  const { key, image, architecture, bases, hasTriggers, volumes } = result
   const spec = images.builds.find((build) => build.key === key)?.spec
   if (spec === undefined) return
   const parents = listParents(spec, images.builds).map((parent) => parent.image)
-  const volumes = (view.cluster()?.featureLevel ?? 0) >= SLOT_VOLUMES_LEVEL ? result.volumes : undefined
   if (image === '') updateBuild(view, images, key, { bases, hasTriggers })
   else updateBuild(view, images, key, { image, architecture, bases, hasTriggers, parents, volumes, spec: undefined })
 }

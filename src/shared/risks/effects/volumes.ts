@@ -72,13 +72,6 @@ export const VOLUME_EFFECTS = {
       `${service} would lose its present files in ${paths.join(', ')}, because ${reason}`,
   }),
 
-  'anonymous-volumes-unsupported': defineEffect<{ service: string; paths: readonly string[] }>({
-    risk: 'weaker-protection',
-    describe: ({ service, paths }) =>
-      `each new task of ${service} gets an empty ${paths.join(' and ')}, ` +
-      'until the upgrade of the cluster is finished',
-  }),
-
   'too-many-image-volumes': defineEffect<{ service: string; limit: number; keptPaths: readonly string[] }>({
     risk: 'weaker-protection',
     describe: ({ service, limit, keptPaths }) =>

@@ -85,7 +85,7 @@ export function listAdoptableTasks(view: ReadView, service: Service): readonly T
 export function findAdoptionObstacle(view: ReadView, service: Service, paths: readonly string[]): string | undefined {
   const tasks = listAdoptableTasks(view, service)
   if (tasks.length * (1 + paths.length) > MAX_CHANGES) return 'it has too many tasks; scale it down first'
-  // An earlier build would create an empty volume, and let the task continue on the anonymous one.
+  // Nobody knows which volumes the task has, so its slot could get an empty one.
   const outdated = tasks.find((task) => isOnEarlierBuild(view, task))
   if (outdated) return `node ${hostnameOf(view, outdated.nodeId)} runs an earlier version of Essaim; upgrade it first`
   const names = tasks.flatMap((task) => paths.map((path) => toVolumeName(service, task, path)))

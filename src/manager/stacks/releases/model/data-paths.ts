@@ -1,7 +1,6 @@
 /** Decides which anonymous volumes of a service become slot volumes, with what only the store knows. Pure. */
 import type { Service, ServiceSpec } from '../../../../../proto/gen/objects.ts'
 import { DATA_LABEL } from '../../../../shared/api-types/slot-volumes.ts'
-import { SLOT_VOLUMES_LEVEL } from '../../../../shared/base/feature-level.ts'
 import { REPLICATED } from '../../../../shared/replication/index.ts'
 import { classifyPaths, listLabelledPaths, listSlotPaths } from '../../../../shared/service-spec/slot-volumes.ts'
 import type { AnonymousPaths } from '../../../../shared/service-spec/slot-volumes.ts'
@@ -9,8 +8,6 @@ import { keepMigratedData } from '../../../control/migrated-data.ts'
 import { volumeKeys, type ReadView } from '../../../store/index.ts'
 import { driverOfMount, trackedMounts } from '../../../volumes/mounts.ts'
 import { writesTo } from './stack-data.ts'
-
-export const hasSlotVolumes = (view: ReadView): boolean => (view.cluster()?.featureLevel ?? 0) >= SLOT_VOLUMES_LEVEL
 
 /**
  * Divides the anonymous volumes of `spec` into data and scratch space.

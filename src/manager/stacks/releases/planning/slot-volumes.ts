@@ -13,7 +13,7 @@ import {
 import { volumeKeys, type ReadView } from '../../../store/index.ts'
 import { trackedMounts } from '../../../volumes/index.ts'
 import { adoptVolumes, findAdoptionObstacle, findEarlierVolumes, listAdoptablePaths } from '../model/adoption.ts'
-import { choosePaths, hasSlotVolumes } from '../model/data-paths.ts'
+import { choosePaths } from '../model/data-paths.ts'
 import { imageOf } from '../model/databases.ts'
 import type { Draft } from './draft.ts'
 import { findBuiltVolumes, findCurrentVolumes, findReadVolumes, listEarlierEntries } from '../model/image-volumes.ts'
@@ -29,7 +29,6 @@ type Entry = ReleaseService & { readonly spec: ServiceSpec }
  */
 export function planAdoptions(draft: Draft, { services }: DesiredStack): void {
   const { view, stack, random, nowMs } = draft.writer
-  if (!hasSlotVolumes(view)) return
   for (const { name, spec } of services) {
     const current = findService(view, stack, name)
     if (spec === undefined || current?.spec === undefined || draft.untouched.has(name)) continue
@@ -58,11 +57,6 @@ export function planSlotVolumes(draft: Draft, entry: Entry): Entry {
   const known = findKnownVolumes(view, entry, current)
   const volumes = known ?? predictVolumes(view, entry, current ?? findOriginal(draft, entry))
   const paths = choosePaths(view, current, entry.spec, volumes)
-  if (!hasSlotVolumes(view)) {
-    if (paths.data.length > 0)
-      draft.report({ kind: 'anonymous-volumes-unsupported', service: entry.name, paths: paths.data })
-    return { ...entry, imageVolumes: undefined, dockerfile: undefined }
-  }
   reportChanges(draft, entry.spec, current, paths)
   if (volumes.length >= MAX_IMAGE_VOLUMES)
     draft.report({ kind: 'too-many-image-volumes', service: entry.name, limit: MAX_IMAGE_VOLUMES, keptPaths: volumes })

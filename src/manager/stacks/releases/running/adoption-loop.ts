@@ -1,6 +1,6 @@
 /**
  * The leader's loop that adopts the anonymous volumes which no release has turned into slot volumes. Their tasks are
- * from before an upgrade, or have an image that no manager could read, or that came with an update of one service.
+ * from an old backup, or have an image that no manager could read, or that came with an update of one service.
  */
 import { TaskState, type Service } from '../../../../../proto/gen/objects.ts'
 import { nameOf } from '../../../../shared/access/index.ts'
@@ -16,7 +16,6 @@ import { stateOf } from '../../../task-rules/task-life.ts'
 import { isPaused, isUpdating } from '../../../task-rules/update-status.ts'
 import { adoptVolumes, findAdoptionObstacle, listAdoptablePaths } from '../model/adoption.ts'
 import { listAdoptableTasks, listLiveTasks } from '../model/adoption.ts'
-import { hasSlotVolumes } from '../model/data-paths.ts'
 
 /** How often a service is checked while it waits for its release, its tasks or the end of an obstacle. */
 const RECHECK_MS = 1_000
@@ -40,13 +39,11 @@ export class AdoptionLoop extends RoundLoop {
 
   protected follow(): readonly Cleanup[] {
     const { store } = this.#components
-    const markAll = (view: ReadView): void => {
+    store.view((view) => {
       for (const { id } of view.list('service')) this.#due.add(id)
-    }
-    store.view(markAll)
+    })
     const unsubscribe = store.onCommit(({ changes }) => {
       const before = this.#due.size
-      if (changes.some(raisesLevel)) store.view(markAll)
       for (const id of changes.flatMap(listConcernedServices)) this.#due.add(id)
       if (this.#due.size > before) this.wake()
     })
@@ -90,7 +87,7 @@ type Decision =
   | { readonly type: 'adopt'; readonly name: string; readonly paths: readonly string[] }
 
 function decide(view: ReadView, service: Service | undefined): Decision {
-  if (service?.spec === undefined || !isFromRelease(service) || !hasSlotVolumes(view)) return { type: 'none' }
+  if (service?.spec === undefined || !isFromRelease(service)) return { type: 'none' }
   const paths = listAdoptablePaths(view, service, service.spec)
   if (paths.length === 0) return { type: 'none' }
   const isBusy = isBeingReleased(view, service) || isUpdating(service) || isPaused(service)
@@ -102,12 +99,6 @@ function decide(view: ReadView, service: Service | undefined): Decision {
 /** Only releases set these fields. The services of Docker's client keep Swarm's meaning. */
 const isFromRelease = ({ behavesAsInCompose, joinsVolumes }: Service): boolean =>
   behavesAsInCompose === true || joinsVolumes === true
-
-function raisesLevel(change: Change): boolean {
-  if (change.kind !== 'cluster') return false
-  const { object, previous } = change as Change<'cluster'>
-  return object.featureLevel !== previous?.featureLevel
-}
 
 /** A task with anonymous volumes has started, or the spec has changed, and with it what counts as data. */
 function listConcernedServices(change: Change): readonly string[] {
