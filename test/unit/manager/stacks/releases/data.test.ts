@@ -19,7 +19,6 @@ import { ReleaseRequest } from '../../../../../proto/gen/releases.ts'
 import { CreateRunRequest } from '../../../../../proto/gen/runs.ts'
 import { StackActionRequest } from '../../../../../proto/gen/stops.ts'
 import { writePointResult } from '../../../../../src/manager/volumes/points.ts'
-import { SLOT_VOLUMES_LEVEL } from '../../../../../src/shared/base/feature-level.ts'
 import { STACK_LABEL } from '../../../../../src/shared/base/stack-labels.ts'
 import { START_STOPPED } from '../../../../../src/shared/releases/choices.ts'
 import {
@@ -30,7 +29,7 @@ import {
   type StackSketch,
 } from '../../../../sim/release-scene.ts'
 import { at } from '../../../../sim/tag-scene.ts'
-import { volumeWorkers } from '../../../../sim/volume-worker.ts'
+import { VolumeWorker, volumeWorkers } from '../../../../sim/volume-worker.ts'
 import { shop, startsOf, toRunRequest } from './shop.ts'
 
 type Changes = Readonly<Record<string, ServiceSketch>>
@@ -435,12 +434,11 @@ test('a stack with a route and a migration gets fresh data from another stack', 
 test('a rollback with data to a release from before an adoption restores the adopted volume', async () => {
   const scene = await ReleaseScene.start(1, volumeWorkers())
   respondToOrders(scene, undefined)
-  const setLevel = (featureLevel: number): Promise<void> =>
-    scene.write((view) => view.update('cluster', { ...(view.cluster() ?? assert.fail()), featureLevel }))
-  const deploy = (image: string) => scene.deploy({ services: { web: { image, anonymous: ['/uploads'] } } })
-  await setLevel(SLOT_VOLUMES_LEVEL - 1)
+  // Only the nodes know the volumes of these images, so the first release has no slot volume.
+  for (const worker of scene.cluster.workers.filter((worker) => worker instanceof VolumeWorker))
+    for (const image of ['app:1', 'app:2']) worker.imageVolumes.set(image, ['/uploads'])
+  const deploy = (image: string) => scene.deploy({ services: { web: { image } } })
   await deploy('app:1')
-  await setLevel(SLOT_VOLUMES_LEVEL)
   await scene.run(5_000)
   await deploy('app:2')
   const { Changes, Questions } = await scene.plan(WITH_DATA)

@@ -44,15 +44,19 @@ async function deploy(scene: ReleaseScene, stack: Parameters<ReleaseScene['deplo
   assert.equal((await scene.deploy(stack)).State, 'complete')
 }
 
-const setLevel = (scene: ReleaseScene, featureLevel: number): Promise<void> =>
-  scene.write((view) => view.update('cluster', { ...(view.cluster() ?? assert.fail()), featureLevel }))
-
-/** Starts a cluster whose upgrade is not finished, with two releases. */
+/** Starts a cluster whose nodes are described as in a backup of version 0.3, and a release without slot volumes. */
 async function startOld(sketch: ServiceSketch = {}): Promise<ReleaseScene> {
   const scene = await start()
-  await setLevel(scene, SLOT_VOLUMES_LEVEL - 1)
-  for (const image of ['app:1', 'app:2']) await deploy(scene, web({ ...sketch, image }))
+  await setNodeLevels(scene, SLOT_VOLUMES_LEVEL - 1)
+  await deploy(scene, web(sketch))
   return scene
+}
+
+function setNodeLevels(scene: ReleaseScene, featureLevel: number): Promise<void> {
+  return scene.write((view) => {
+    for (const node of [...view.list('node')])
+      view.update('node', { ...node, description: NodeDescription.fromPartial({ ...node.description, featureLevel }) })
+  })
 }
 
 /** Creates the service as `docker stack deploy` does. */
@@ -120,51 +124,35 @@ test('a release adopts the anonymous volume of a stopped replica', async () => {
   assert.deepEqual(listAdopted(scene), [`c-${taskId}`])
 })
 
-test('the end of an upgrade adopts the volumes of running tasks, without a restart or a release', async () => {
-  const scene = await startOld({ replicas: 2, anonymous: ['/notes'] })
+test('the adoption waits for the upgrade of the nodes, and needs neither a restart nor a release', async () => {
+  const scene = await startOld({ replicas: 2 })
   const tasks = taskIds(scene)
   assert.deepEqual(volumesOf(scene), [])
-  assert.match(
-    (await scene.plan(web({ image: 'app:3' }))).Warnings.join(),
-    /gets an empty \/uploads, until the upgrade/,
-  )
+  await scene.accept(web({ image: 'app:3', replicas: 2 }), 'anonymous-data:shop_web')
 
-  await setLevel(scene, SLOT_VOLUMES_LEVEL)
+  await setNodeLevels(scene, SLOT_VOLUMES_LEVEL)
   await scene.run(10_000)
-  assert.deepEqual([taskIds(scene), (await scene.history()).length], [tasks, 2])
-  assert.deepEqual(listAdopted(scene).sort(), [...tasks, ...tasks].map((id) => `c-${id}`).sort())
-  assert.deepEqual((await scene.plan(web({ image: 'app:2', replicas: 2, anonymous: ['/notes'] }))).Changes, [])
+  assert.deepEqual([taskIds(scene), (await scene.history()).length], [tasks, 1])
+  assert.deepEqual(listAdopted(scene).sort(), tasks.map((id) => `c-${id}`).sort())
+  assert.deepEqual((await scene.plan(web({ replicas: 2 }))).Changes, [])
 })
 
 test('rollbacks to versions from before the adoption keep the volume', async () => {
   const scene = await startOld()
-  await setLevel(scene, SLOT_VOLUMES_LEVEL)
+  await scene.update('shop_web', (spec) => withContainer(spec, { image: 'app:2' }))
+  await scene.run(20_000)
+  assert.deepEqual(volumesOf(scene), [])
+  await setNodeLevels(scene, SLOT_VOLUMES_LEVEL)
   await scene.run(5_000)
   scene.withFiles.add(UPLOADS)
   const rollback = { reference: 'shop_web', rollback: true, registryAuthFrom: '' }
   await scene.ask(ControlService.updateService, { ...rollback, version: scene.service('shop_web')?.meta?.version })
   await scene.run(20_000)
   assert.deepEqual([scene.listRunning(), pathsOf(scene)], [['shop_web app:1'], ['/uploads']])
-  await deploy(scene, toRollback(2))
-  assert.deepEqual([scene.listRunning(), pathsOf(scene)], [['shop_web app:2'], ['/uploads']])
+  await deploy(scene, web({ image: 'app:3' }))
+  await deploy(scene, toRollback(1))
+  assert.deepEqual([scene.listRunning(), pathsOf(scene)], [['shop_web app:1'], ['/uploads']])
   assert.deepEqual(scene.tasks('shop_web')[0]?.volumeIds, [volumesOf(scene)[0]?.id])
-})
-
-test('the adoption waits for a node with an earlier version, and a release asks meanwhile', async () => {
-  const scene = await startOld()
-  const setNodeLevel = (featureLevel: number): Promise<void> =>
-    scene.write((view) => {
-      const node = view.get('node', scene.tasks('shop_web')[0]?.nodeId ?? '') ?? assert.fail()
-      view.update('node', { ...node, description: NodeDescription.fromPartial({ ...node.description, featureLevel }) })
-    })
-  await setNodeLevel(SLOT_VOLUMES_LEVEL - 1)
-  await setLevel(scene, SLOT_VOLUMES_LEVEL)
-  await scene.run(5_000)
-  assert.deepEqual(volumesOf(scene), [])
-  await scene.accept(web({ image: 'app:3' }), 'anonymous-data:shop_web')
-  await setNodeLevel(SLOT_VOLUMES_LEVEL)
-  await scene.run(5_000)
-  assert.equal(listAdopted(scene).length, 1)
 })
 
 test("Docker's services are left alone until a release adopts their volumes, which a failure does not undo", async () => {
