@@ -19,6 +19,7 @@ import {
   unavailable,
   invalidArgument,
 } from '../../shared/base/errors.ts'
+import { SHORT_ID_LENGTH } from '../../shared/base/ids.ts'
 import type { ContainerSummary } from '../../shared/api-types/containers.ts'
 import { readAtMost } from '../../shared/base/streams.ts'
 import { mentionsUnknownCall } from '../../shared/causes/foreign-texts.ts'
@@ -58,9 +59,6 @@ const CREATES_EXEC = 'POST /containers/{id}/exec'
 const WITH_JSON: ReadonlySet<string> = new Set([CREATES_EXEC, 'POST /exec/{id}/start'])
 /** The route whose body is forwarded as a stream. */
 const STREAMED = 'PUT /containers/{id}/archive'
-
-/** Length of a container's id in the output of commands. */
-export const SHORT_ID_LENGTH = 12
 
 /** Maximum number of execs whose node is remembered. The oldest is dropped first, and is then not found. */
 const MAX_EXECS = 4_096

@@ -2,6 +2,7 @@
 import { TaskState, type Service, type Task } from '../../../proto/gen/objects.ts'
 import { nameOf } from '../../shared/access/index.ts'
 import { notFound } from '../../shared/base/errors.ts'
+import { SHORT_ID_LENGTH } from '../../shared/base/ids.ts'
 import {
   ambiguousName,
   findPublicContainerName,
@@ -15,9 +16,6 @@ import { isDead, newestFirst, shouldRun } from '../task-rules/task-life.ts'
 
 /** Matches `web.1`. Names of services contain no dots. */
 const SLOT = /^([^.]+)\.([1-9]\d{0,9})$/
-
-/** Commands show this much of an id. A shorter prefix could be meant as a name. */
-const SHORT_ID_LENGTH = 12
 
 const BY_CONTAINER_NAME: StoreIndex<'service'> = {
   kind: 'service',
@@ -49,6 +47,7 @@ export function tasksOfContainer(view: ReadView, reference: string, acceptsName 
   const ofSwarmName = findBySwarmName(view, reference)
   if (ofSwarmName !== undefined) return ofSwarmName
   const ofId = findByIdPrefix(view, reference)
+  // A shorter prefix could be meant as a name.
   if (ofId.length > 0 && reference.length >= SHORT_ID_LENGTH) return ofId
   const ofComposeName = findByComposeName(view, reference, acceptsName)
   if (ofComposeName !== undefined) return ofComposeName

@@ -54,9 +54,12 @@ export function newLocalId(random: Random = systemRandom): string {
   return Buffer.from(random.bytes(32)).toString('hex')
 }
 
-/** Returns the first 12 characters of an id, as lists show it. */
+/** Commands show this much of an id. */
+export const SHORT_ID_LENGTH = 12
+
+/** Returns the beginning of an id, as lists show it. */
 export function shortId(id: string): string {
-  return id.slice(0, 12)
+  return id.slice(0, SHORT_ID_LENGTH)
 }
 
 /** Returns true for the short form of a container's id, which is also its default hostname. */
