@@ -88,7 +88,7 @@ test('a command asks before it replaces the files of a running service, and up o
   const withOtherRelease = 'essaim compose up -d --force-recreate cache; essaim compose up -d'
   for (const undo of [withOtherRelease, `essaim stack rollback shop ${deployed}`]) {
     assert.equal(await shell('echo draft >data/page; essaim compose run --rm --build web cat /data/page'), 'draft')
-    await shell(`git checkout data; ${undo}`)
+    assert.match(await shell(`exec 2>&1; git checkout data; ${undo}`), /because "compose run" has changed its files/)
     assert.equal(await shell('essaim exec shop_web cat /data/page'), 'deployed')
   }
 })

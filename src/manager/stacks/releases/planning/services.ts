@@ -18,7 +18,7 @@ import type { ReadView } from '../../../store/index.ts'
 import { formatRun, isAwaited, listMissingRuns, listStackVolumes, runsDatabase } from '../../../volumes/index.ts'
 import { askAboutStopped, planStart } from './stops.ts'
 import { listServices } from '../../../stack-index.ts'
-import { bringsNewCode } from '../model/commands.ts'
+import { bringsNewCode, hasDisplacedSeeds } from '../model/commands.ts'
 import { isDeployment } from '../model/data-history.ts'
 import type { Draft } from './draft.ts'
 import { observe } from '../model/observe.ts'
@@ -254,14 +254,18 @@ function toOutcome(draft: Draft, entry: DesiredService, current: Service | undef
   const isSame = isSameService(current.spec, entry.spec)
   const starts = impact.startsTasks || entry.endsStop === true
   const isShown = Kind === 'job' || starts || (!isSame && Fields.length > 0)
-  const change = isShown ? { ...about, Effect: Effect + describeReason(entry), Fields } : undefined
+  const change = isShown ? { ...about, Effect: Effect + describeReason(draft, entry), Fields } : undefined
   return { entry, current, differs: !isSame || hasNewLogin || starts, ...impact, change }
 }
 
 /** Says why tasks are replaced, if that does not follow from the changed fields. */
-function describeReason({ wasDown, isRecreated, followsRestart }: ReleaseService): string {
+function describeReason(draft: Draft, { spec, wasDown, isRecreated, followsRestart }: ReleaseService): string {
+  const { view, stack } = draft.writer
   if (wasDown === true) return ', because it was down'
-  if (isRecreated === true) return ', as the command asks'
+  if (isRecreated === true)
+    return hasDisplacedSeeds(view, stack, spec)
+      ? ', because "compose run" has changed its files'
+      : ', as the command asks'
   return followsRestart === true ? ', as "restart: true" in its depends_on asks' : ''
 }
 
