@@ -24,7 +24,7 @@ test('files of unknown origin stay, an edit of a tracked one needs no consent, a
   const run = (script: string): Promise<string> => users.run('local', `exec 2>&1\n${script}`)
   const essaim = `${PRODUCT}/bin/essaim`
   const deploy = `${essaim} stack deploy shop`
-  const readStorage = () => run(`${essaim} exec shop_web sh -c 'cd /storage; echo $(grep -H "" *)'`)
+  const readStorage = () => users.run('local', `${essaim} exec shop_web sh -c 'cd /storage; echo $(grep -H "" *)'`)
   users.write('compose.yaml', JSON.stringify({ services: { web: WEB } }))
   await run('mkdir storage; echo 1 >storage/conf; git init -q; git add storage; echo alice >storage/key')
   await run('mkdir certs; echo 1 >certs/crt; git add certs; echo alice >certs/key')
