@@ -44,7 +44,8 @@ test("a migrated container_name outlasts an admin's release and a deployer's, wh
   await Promise.all(['billing', 'mail_relay'].map(resolve))
 
   // From here on, no service of the stack may have a name that could belong to another stack.
-  await users.add('ci', '--role deployer --stack shop', '--image box --network shared')
+  await users.run('local', 'essaim stack grant shop --image box --network shared')
+  await users.add('ci', '--role deployer --stack shop')
   users.write('compose.yaml', toCompose(3))
   const output = await users.run('ci', 'essaim stack deploy shop 2>&1')
   assert.deepEqual(output.match(/will not resolve \w+/g), ['will not resolve mail_relay'])
