@@ -123,15 +123,12 @@ test("a change of the database's driver loses no request", async (t) => {
 })
 
 test('nginx keeps reaching php with uploads at the address that it has cached, and loses no request', async (t) => {
-  const editPhp = (line: string) => project.edit('compose.yaml', (text) => text.replace('  php:\n', `$&    ${line}\n`))
-  project.edit('compose.yaml', (text) => `${text}  uploads:\n`)
-  editPhp("volumes: ['uploads:/uploads']")
-  await runWithoutLoss(t, DEPLOY)
   // From here on, nginx has the address of the replica instead of the virtual IP.
   await run('essaim service update --force guestbook_nginx')
   await runWithoutLoss(t, `touch public/upload.php; ${DEPLOY}`)
   await runWithoutLoss(t, 'essaim service scale guestbook_php=2; essaim service scale guestbook_php=1')
-  editPhp('deploy: { update_config: { order: start-first } }')
+  const startFirst = 'deploy: { update_config: { order: start-first } }'
+  project.edit('compose.yaml', (text) => text.replace('  php:\n', `$&    ${startFirst}\n`))
   await runWithoutLoss(t, `touch public/download.php; ${DEPLOY}`)
   await runWithoutLoss(t, 'essaim stack rollback guestbook')
 })

@@ -1,4 +1,5 @@
 /** Real applications, whose files have no setting for Essaim, undo a migration in their entrypoint and a DELETE. */
+// Runs alone: a release waits only a few seconds for the first restore point of a volume.
 import assert from 'node:assert/strict'
 import { mkdirSync } from 'node:fs'
 import { dirname, join } from 'node:path'

@@ -148,7 +148,10 @@ test('hostile hostnames, labels, commands and log lines are only text on every p
   ]
   const stack = `--label=com.docker.stack.namespace=${HOSTILE}`
   await createService('hostile', [...fields, stack, '--restart-condition=none', IMAGE, ...print, HOSTILE])
-  await eventually('the log', async () => (await m1.docker('service', 'logs', 'hostile')).includes('<b id=x>'))
+  await eventually('the log', async () => {
+    const tasks = await m1.docker('service', 'ps', '--no-trunc', 'hostile')
+    return (await m1.docker('service', 'logs', 'hostile')).includes('<b id=x>') || assert.fail(tasks)
+  })
   using local = await LocalDashboard.start(['-H', `unix://${m1.socket}`])
   const page = await open(await local.link())
   await page.getByText(HOSTILE).first().waitFor()

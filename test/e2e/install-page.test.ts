@@ -28,7 +28,8 @@ test('the installation guide takes five empty machines to a rolling update', asy
   }
   await first.run(`cd ${CHECKOUT}; ${next('npm run package')} -- --compression none --out /root`)
   await first.host.run(['cp', join(first.root, 'root', PACKAGE), all.directory])
-  const installs = next('apt-get install').replace('install', 'install --yes -qq')
+  // These machines have no mirror, and only the packages of the host.
+  const installs = next('apt-get install').replace('install', 'install --yes -qq --no-install-recommends')
   const checks = next('essaim system check')
   for (const machine of all.machines) {
     await machine.host.run(['cp', join(all.directory, PACKAGE), join(machine.root, 'root', PACKAGE)])

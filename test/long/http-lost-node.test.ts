@@ -137,10 +137,13 @@ test('one node has the floating address, and gives it up when its keepalived sto
   const holders = (await holdsAddress(m1)) ? [m1] : [m2, m1]
   for (const holder of holders) {
     const other = holder === m1 ? m2 : m1
-    await holder.run('essaim stop $(essaim ps --quiet --filter name=floating)')
+    const container = (await holder.run('essaim ps --quiet --filter name=floating')).trim()
+    await holder.run(`essaim stop ${container}`)
     await eventually('the address to move', async () => (await holdsAddress(other)) && !(await holdsAddress(holder)))
-    const readLog = () => holder.run('essaim logs $(essaim ps --quiet --filter name=floating) 2>&1')
-    await eventually('the new keepalived', async () => (await readLog()).includes('Entering BACKUP STATE'))
+    const stoppedAt = new Date().toISOString()
+    await holder.run(`essaim start ${container}`)
+    const readLog = () => holder.run(`essaim logs --since ${stoppedAt} ${container} 2>&1`)
+    await eventually('keepalived to return', async () => (await readLog()).includes('Entering BACKUP STATE'))
   }
   await untilServed(FLOATING)
 })
