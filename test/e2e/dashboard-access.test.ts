@@ -52,7 +52,7 @@ before(async () => {
   browser = await TestBrowser.start([
     `--host-resolver-rules=MAP *.example.org 127.0.0.1:${(network.address() as AddressInfo).port}`,
   ])
-  await Promise.all([cluster.formSwarm(['m1', 'm2', 'm3']), cluster.importDemoImage(IMAGE, [m1, w1]), pebble.start()])
+  await Promise.all([cluster.formSwarm(['m1', 'm2', 'm3']), cluster.importDemoImage(IMAGE), pebble.start()])
   const stack = '--label=com.docker.stack.namespace=shop'
   await m1.docker('network', 'create', '--driver=overlay', stack, 'shop_default')
   await createService('shop_web', [stack, '--network=shop_default', '--constraint=node.role==worker', IMAGE])
