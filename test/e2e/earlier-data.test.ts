@@ -65,7 +65,8 @@ async function checkNode(host: TestHost): Promise<void> {
   assert.equal(await shell.run('docker start --attach plain'), 'plain\nlayer\nlayer\nvolume\nvolume')
   await untilShop(shell, 'two hunter2 late')
   assert.match(await shell.run('essaim stack history shop 3'), /exit/)
-  assert.match(await shell.run('essaim history shop_db'), /was created/)
+  // The fixture is older than the day that the command shows by default.
+  assert.match(await shell.run('essaim history --since 0 shop_db'), /was created/)
   const { Entries } = (await host.api('GET', '/volume-history?volume=shop_data')).body as {
     Entries: readonly VolumeHistoryEntry[]
   }
