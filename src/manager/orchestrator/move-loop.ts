@@ -96,7 +96,8 @@ export class MoveLoop extends RoundLoop {
     if (node === undefined) return
     const capacity = memoryForTasks(node)
     const used = sample.tasks.reduce((sum, { memoryBytes }) => sum + memoryBytes, sample.otherMemoryBytes)
-    const available = capacity - used - this.#sumMissingBytes(view, nodeId, sample)
+    const findMeasured = ({ id }: Task) => sample.tasks.find(({ taskId }) => taskId === id)?.memoryBytes
+    const available = capacity - used - this.#sumMissingBytes(view, nodeId, findMeasured)
     if (!isUnderPressure({ capacity, available })) {
       this.#shortSinceMs.delete(nodeId)
       return
@@ -107,8 +108,10 @@ export class MoveLoop extends RoundLoop {
 
   /**
    * Returns the memory that the tasks killed on this node still need there, because no other node has taken them.
+   *
+   * @param findCounted returns the bytes that the caller has already counted for a task
    */
-  #sumMissingBytes(view: ReadView, nodeId: string, sample: NodeSample | undefined): number {
+  #sumMissingBytes(view: ReadView, nodeId: string, findCounted: (task: Task) => number | undefined): number {
     let bytes = 0
     for (const task of this.#listReplacements(view)) {
       const staysHere = task.nodeId === '' || task.nodeId === nodeId
@@ -116,8 +119,7 @@ export class MoveLoop extends RoundLoop {
       // After a start-first replacement was killed, the old task still runs. Another node may have reported that size.
       const old = view.get('task', task.predecessor.taskId)
       if (old !== undefined && !lackedRoom(old)) continue
-      const measured = sample?.tasks.find(({ taskId }) => taskId === task.id)?.memoryBytes ?? 0
-      bytes += Math.max(0, task.predecessor.usedBytes - measured)
+      bytes += Math.max(0, task.predecessor.usedBytes - (findCounted(task) ?? 0))
     }
     return bytes
   }
@@ -209,10 +211,10 @@ export class MoveLoop extends RoundLoop {
 
   /** Counts the tasks that the node has had no room for. Returns undefined for a node without a sample. */
   #computeBalance(view: ReadView, node: Node, samples: SamplesByNode): MemoryBalance | undefined {
-    const sample = samples.get(node.id)
-    if (sample === undefined) return undefined
+    if (!samples.has(node.id)) return undefined
     const balance = computeBalance(view, node, samples)
-    return { ...balance, available: balance.available - this.#sumMissingBytes(view, node.id, sample) }
+    const missingBytes = this.#sumMissingBytes(view, node.id, (task) => balance.tasks.get(task)?.currentMemory)
+    return { ...balance, available: balance.available - missingBytes }
   }
 
   #start(view: WriteView, { task, service, target, isRebalance }: TaskMove): void {

@@ -4,7 +4,7 @@
  *
  * Unlike a reservation, a footprint only ranks nodes. It never refuses one.
  */
-import type { Estimate_Amounts as Amounts, Service, TaskSpec } from '../../../proto/gen/objects.ts'
+import type { Estimate_Amounts as Amounts, Service, Task, TaskSpec } from '../../../proto/gen/objects.ts'
 import { STACK_LABEL } from '../../shared/base/stack-labels.ts'
 import { findPreviewSource } from '../previews.ts'
 import type { ReadView } from '../store/index.ts'
@@ -70,6 +70,17 @@ export function toFootprint(
     currentMemory: measuredBytes ?? (estimate === undefined ? 0 : memoryBytes),
     cpu: Math.max(nanoCpus, declared.cpu),
   }
+}
+
+/**
+ * Raises the footprint of a task that has not been measured to the size at which its predecessors were killed. The
+ * estimate may be far lower, because it forgets growth that has ended in a kill.
+ */
+export function raiseAfterKills(footprint: Footprint, predecessor: Task['predecessor']): Footprint {
+  if (predecessor === undefined || predecessor.kills === 0) return footprint
+  // The killed task may not have reached its full size.
+  const bytes = Math.max(footprint.currentMemory, Math.ceil(predecessor.usedBytes * ESTIMATE_MARGIN))
+  return { ...footprint, currentMemory: bytes, peakMemory: Math.max(footprint.peakMemory, bytes) }
 }
 
 /** Returns the estimate for one task. A preview's service uses the estimate of its parent until it has its own. */

@@ -2,7 +2,7 @@
 import { TaskState, type Node, type Task } from '../../../proto/gen/objects.ts'
 import type { NodeSample } from '../../../proto/gen/usage.ts'
 import type { ReadView } from '../store/index.ts'
-import { findEstimate, toDeclaredResources, toFootprint, type Footprint } from './footprint.ts'
+import { findEstimate, raiseAfterKills, toDeclaredResources, toFootprint, type Footprint } from './footprint.ts'
 import { memoryForTasks } from './stored.ts'
 
 /** The newest sample of each node, by node id. A node without a sample counts with the estimates of its tasks. */
@@ -41,7 +41,9 @@ export function computeBalance(view: ReadView, node: Node, samples: SamplesByNod
   let available = headroom
   for (const task of view.tasks({ nodeId: node.id })) {
     if (!needsMemory(task)) continue
-    const footprint = findFootprint(view, task, measured.get(task.id))
+    const measuredBytes = measured.get(task.id)
+    const usual = findFootprint(view, task, measuredBytes)
+    const footprint = measuredBytes === undefined ? raiseAfterKills(usual, task.predecessor) : usual
     tasks.set(task, footprint)
     headroom -= footprint.peakMemory
     available -= footprint.currentMemory

@@ -20,6 +20,7 @@ export {
   findEstimate,
   MAX_TASK_BYTES,
   NO_FOOTPRINT,
+  raiseAfterKills,
   toDeclaredResources,
   toFootprint,
   type Footprint,

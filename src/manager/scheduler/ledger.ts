@@ -7,7 +7,14 @@
  */
 import type { Estimate_Amounts as Amounts } from '../../../proto/gen/objects.ts'
 import type { NodeSample } from '../../../proto/gen/usage.ts'
-import { ESTIMATE_MARGIN, NO_FOOTPRINT, toFootprint, type Footprint, type Requirement } from '../placement/index.ts'
+import {
+  ESTIMATE_MARGIN,
+  NO_FOOTPRINT,
+  raiseAfterKills,
+  toFootprint,
+  type Footprint,
+  type Requirement,
+} from '../placement/index.ts'
 import type { NodeTable } from './node-table.ts'
 import type { TaskPlacement } from './placement.ts'
 
@@ -97,11 +104,7 @@ export class TaskLedger {
 
   #withPredecessor(footprint: Footprint, { predecessor }: TaskPlacement): Footprint {
     if (predecessor === undefined) return footprint
-    if (predecessor.kills > 0) {
-      // The killed task may not have reached its full size.
-      const bytes = Math.max(footprint.currentMemory, Math.ceil(predecessor.usedBytes * ESTIMATE_MARGIN))
-      return { ...footprint, currentMemory: bytes, peakMemory: Math.max(footprint.peakMemory, bytes) }
-    }
+    if (predecessor.kills > 0) return raiseAfterKills(footprint, predecessor)
     const measured = this.tasks.get(predecessor.taskId)?.measuredBytes
     if (measured === undefined) return footprint
     return { ...footprint, currentMemory: predecessor.overlaps ? Math.ceil(measured * ESTIMATE_MARGIN) : measured }

@@ -67,6 +67,18 @@ test("a node's memory is reduced by its reserve, its other containers and its ow
   assert.deepEqual({ capacity, headroom, available }, { capacity: 90, headroom: 25, available: 65 })
 })
 
+test('the replacement of a killed task counts for the size of that task, until it is measured itself', async () => {
+  const replacement = onNode({ predecessor: { kills: 1, usedBytes: 80 } })
+  const store = await storeWith({ services: [large], tasks: [replacement] })
+  const weigh = (...tasks: { taskId: string; memoryBytes: number }[]) => {
+    const samples = new Map([['a', NodeSample.fromPartial({ tasks })]])
+    const { headroom, available } = store.view((view) => computeBalance(view, node('a'), samples))
+    return { headroom, available }
+  }
+  assert.deepEqual(weigh(), { headroom: 8, available: 8 })
+  assert.deepEqual(weigh({ taskId: replacement.id, memoryBytes: 20 }), { headroom: 40, available: 80 })
+})
+
 test('a node takes no tasks while it is down, drained or about to reboot', () => {
   const rebooting = { ...node('a'), eviction: { taskIds: [], global: false } }
   const nodes = [node('a'), node('a', { state: NodeState.DOWN }), node('a', { drained: true }), rebooting]
