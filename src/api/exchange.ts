@@ -88,7 +88,8 @@ export class Exchange implements RouteContext {
     this.signal = controller.signal
     const gone = (): void => controller.abort(new Error('the client closed the connection'))
     input.response.once('close', gone)
-    input.socket?.once('close', gone)
+    // After a reset, a read fails before the socket emits `close`.
+    input.socket?.once('close', gone).once('error', gone)
     // Writing to a closed connection must only end this request.
     input.response.on('error', gone)
   }

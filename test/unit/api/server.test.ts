@@ -270,10 +270,8 @@ test('a client that disconnects early is not logged as an error', async () => {
   const events = new EventEmitter()
   const note =
     (level: string) =>
-    (_facts: object, text: string): void => {
-      said.push({ level, text })
-      events.emit(text)
-    }
+    (_facts: object, text: string): void =>
+      void said.push({ level, text })
   const logger: Logger = { ...silentLogger, debug: note('debug'), error: note('error') }
   const waits: ApiRoute = {
     method: 'GET',
@@ -282,24 +280,28 @@ test('a client that disconnects early is not logged as an error', async () => {
     handle: (ctx) =>
       new Promise((_, reject) => ctx.signal.addEventListener('abort', () => reject(ctx.signal.reason as Error))),
   }
-  const api = createApiServer({ routes: [waits, ...routes], logger }, { version: '1.2.3' })
+  const observe = () => ({ admitted: () => Promise.resolve(), ended: () => void events.emit('ended') })
+  const api = createApiServer({ routes: [waits, ...routes], logger, observe }, { version: '1.2.3' })
   const other = createServer(api.httpOptions)
   api.serve(other)
   other.listen(0, '127.0.0.1')
   await once(other, 'listening')
   try {
-    for (const sent of [
-      'GET /v1.41/waits HTTP/1.1\r\nHost: x\r\n\r\n',
-      'POST /v1.41/echo HTTP/1.1\r\nHost: x\r\nContent-Type: application/json\r\nContent-Length: 99\r\n\r\n{',
-    ]) {
-      const socket = connect({ host: '127.0.0.1', port: (other.address() as AddressInfo).port })
-      const begun = once(other, 'request')
-      socket.write(sent)
-      await begun
-      const heard = once(events, 'client disconnected')
-      socket.destroy()
-      await heard
-    }
+    const cutBody = 'Content-Type: application/json\r\nContent-Length: 99\r\n\r\n{'
+    for (const [event, sent] of [
+      ['request', 'GET /v1.41/waits HTTP/1.1\r\nHost: x\r\n\r\n'],
+      ['request', `POST /v1.41/echo HTTP/1.1\r\nHost: x\r\n${cutBody}`],
+      ['upgrade', `POST /v1.41/shout HTTP/1.1\r\nHost: x\r\n${cutBody}`],
+    ] as const)
+      for (const disconnect of ['destroy', 'resetAndDestroy'] as const) {
+        const socket = connect({ host: '127.0.0.1', port: (other.address() as AddressInfo).port })
+        const begun = once(other, event)
+        socket.write(sent)
+        await begun
+        const ended = once(events, 'ended')
+        socket[disconnect]()
+        await ended
+      }
     assert.deepEqual(
       said.filter(({ level }) => level === 'error'),
       [],
