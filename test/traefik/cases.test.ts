@@ -423,6 +423,23 @@ both(
   ],
 )
 
+for (const entryPoint of ['web', 'websecure'] as const) {
+  const entryPoints = { web: { address: ':80' }, websecure: { address: ':443' } }
+  const withGuard = { ...entryPoints[entryPoint], http: { middlewares: ['lan@file'] } }
+  both(
+    `a guard of the entry point ${entryPoint} does not let a router without tls outrank a guard with tls`,
+    {
+      static: { entryPoints: { ...entryPoints, [entryPoint]: withGuard } },
+      dynamic: { http: { middlewares: { lan: { ipAllowList: { sourceRange: ['127.0.0.0/8'] } } } } },
+      services: {
+        safe: { ...guarded('safe', PASSWORD)['safe'], 'routers.safe.tls': 'true' },
+        ...ruled('files', 'Host(`safe.test`) && PathPrefix(`/files`)'),
+      },
+    },
+    [get('safe.test/files'), get('https://safe.test/files', 401), get('https://safe.test/files', 200, AS_ANN)],
+  )
+}
+
 const via = (client: string, ...hops: string[]): Partial<Case> => ({
   client,
   headers: { 'x-forwarded-for': hops },

@@ -11,7 +11,7 @@ import { HostClaims } from './host-claims.ts'
 import { isSameStack, membersNamed } from './hosts.ts'
 import { badLabel, type Invalid } from './label-tree.ts'
 import type { Router } from './labels.ts'
-import { isOpenLimit, parseUser, type Middleware } from './middlewares.ts'
+import { isGuard, isOpenLimit, parseUser, type Middleware } from './middlewares.ts'
 import { guardHttps, isGuarded } from './plain-routers.ts'
 import type { Route, RouteSource } from './route.ts'
 import { hostsOf, isExactHost } from './rule.ts'
@@ -187,20 +187,20 @@ class Linker {
     if (router.problem !== '') return bare
     try {
       const seen: string[] = []
-      const middlewares = [
-        // A service must not replace a middleware of the entry point by its own.
-        ...router.entryMiddlewares.flatMap((name) => this.#expand(this.#imported ?? source, name, seen)),
-        ...router.middlewares.flatMap((name) => this.#expand(source, name, seen)),
-      ]
+      // A service must not replace a middleware of the entry point by its own.
+      const inherited = router.entryMiddlewares.flatMap((name) => this.#expand(this.#imported ?? source, name, seen))
+      const own = router.middlewares.flatMap((name) => this.#expand(source, name, seen))
+      const middlewares = [...inherited, ...own]
       this.#budget.spendOnPages(middlewares)
       checkAddedHeaders(middlewares)
       if (middlewares.filter(isOpenLimit).length > MOST_OPEN_LIMITS)
         throw badLabel(`the router has more than ${MOST_OPEN_LIMITS} middlewares of the type inflightreq`)
+      const route = { ...bare, middlewares, hasOwnGuard: own.some(isGuard) }
       // Routers that only redirect use this service.
-      if (router.balancer === 'noop@internal') return { ...bare, middlewares }
+      if (router.balancer === 'noop@internal') return route
       if (router.balancer.endsWith('@internal')) throw badLabel(`the service ${router.balancer} exists only in Traefik`)
       const { balancer, targets } = this.#destination(source, router.balancer)
-      return { ...bare, middlewares, balancer, targets }
+      return { ...route, balancer, targets }
     } catch (error) {
       if (!hasCode(error, 'http-label')) throw error
       return { ...bare, problem: error.message }

@@ -12,6 +12,9 @@ const COMPARISON_LIMIT = 64
 /** Returns whether the route refuses some or all requests. An invalid route may have been meant to. */
 export const isGuarded = ({ problem, middlewares }: Route): boolean => problem !== '' || middlewares.some(isGuard)
 
+/** Ignores the guards of the entry point. All its routers have them, so they replace no guard of another router. */
+const guardsItself = ({ problem, hasOwnGuard = false }: Route): boolean => problem !== '' || hasOwnGuard
+
 const servesHttps = ({ router }: Route): boolean => router.schemes.includes('https')
 
 /**
@@ -39,7 +42,7 @@ export function guardHttps(routes: readonly Route[], copies: readonly Route[]): 
 }
 
 function yieldToTlsGuards(routes: readonly Route[]): readonly Route[] {
-  const guards = routes.filter((each) => each.router.usesTls && servesHttps(each) && isGuarded(each))
+  const guards = routes.filter((each) => each.router.usesTls && servesHttps(each) && guardsItself(each))
   if (guards.length === 0) return routes
   // A deployer must not take the requests of another stack in this way.
   const ownerOf = ({ source }: Route): string => (source.sharedMiddlewares === undefined ? '' : source.stack)
@@ -47,7 +50,7 @@ function yieldToTlsGuards(routes: readonly Route[]): readonly Route[] {
   const indexes = new Map(byOwner.entries().map(([owner, group]) => [owner, new RoutesByHost(group)]))
   return routes.flatMap((route) => {
     const { id, router, source } = route
-    if (router.usesTls === true || !servesHttps(route) || isGuarded(route)) return route
+    if (router.usesTls === true || !servesHttps(route) || guardsItself(route)) return route
     const rivals = ['', source.stack].flatMap((owner) => indexes.get(owner)?.listOverlapping(route) ?? [])
     // A router that names only the entry point for HTTPS shows that this has TLS, unless the import says otherwise.
     const isExempt = router.usesTls === undefined && !router.schemes.includes('http')

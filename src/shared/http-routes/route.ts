@@ -28,7 +28,10 @@ export interface Route {
   /** The source that declares the router. */
   readonly source: RouteSource
   readonly router: Router
+  /** Those of the entry point, followed by those of the router. */
   readonly middlewares: readonly Middleware[]
+  /** Whether one of the router's middlewares is a guard. Those of the entry point do not count. */
+  readonly hasOwnGuard?: boolean
   /** Undefined if the route has no tasks to send requests to. */
   readonly balancer: Balancer | undefined
   /** The sources whose tasks get the requests. Sources that declare the same route share it, as replicas do. */
