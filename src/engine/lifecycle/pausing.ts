@@ -57,6 +57,8 @@ async function awaitFreeze(context: EngineContext, cgroup: string): Promise<Free
   for (let waitedMs = 0; waitedMs <= FREEZE_TIMEOUT_MS; waitedMs += FREEZE_POLL_MS) {
     const state = context.cgroups.freezing(cgroup)
     if (state !== 'partly') return state
+    // Cgroup version 1 misses a process that has just begun to wait in vfork(2), until it is asked again.
+    context.cgroups.freeze(cgroup, true)
     await sleep(context.options.clock, FREEZE_POLL_MS)
   }
   return 'partly'

@@ -341,6 +341,16 @@ test('a paused container does not run until it is unpaused', async () => {
   await node.call('DELETE', `/containers/${id}?force=1`)
 })
 
+test('a container can be paused while it starts programs with vfork', async () => {
+  const id = await node.create(shell('for _ in 1 2 3; do busybox yes | busybox xargs -n 1 /bin/sh -c : & done; wait'))
+  await node.startContainer(id)
+  // With cgroup version 1, a few percent of the freezes miss a parent at first.
+  for (let round = 0; round < 100; round += 1)
+    for (const action of ['pause', 'unpause'])
+      assert.equal((await node.call('POST', `/containers/${id}/${action}`)).status, 204, `${action} ${round}`)
+  await node.call('DELETE', `/containers/${id}?force=1`)
+})
+
 test('a freeze that outlasts the timeout of a health check leaves the container healthy', async () => {
   const Healthcheck = { Test: ['CMD', 'sleep', '0.3'], Interval: 1e6, Timeout: 4e9, Retries: 1 }
   const id = await node.create({ Cmd: ['sleep', '1000'], Healthcheck })
