@@ -34,6 +34,11 @@ const run = promisify(execFile)
 
 const VIP = '10.0.1.200'
 const TASK = '10.0.1.12'
+/**
+ * Each path has its own client. Otherwise its connections would meet those of the other path that are still in
+ * TIME_WAIT on the server, with unrelated sequence numbers, and would have to start again.
+ */
+const CLIENTS = { direct: '10.0.1.11/24', balanced: '10.0.1.13/24' }
 /** Addresses in the baseline's VXLAN. The gateway is on the first host. */
 const BARE = { gateway: '10.99.0.1', client: '10.99.0.11', server: '10.99.0.12' }
 const PORTS = { requests: 80, connections: 81, bulk: 5201 }
@@ -59,6 +64,7 @@ function stateOf(host: number, sequence: number): ClusterNetworkState {
     targetPort: port,
   }))
   const endpoint = { taskId: 'server', serviceId: 'web', nodeId: 'n2', name: 'web.1', aliases: [], serving: true }
+  const client = { ...endpoint, serviceId: 'client', nodeId: 'n1', networkId: 'shop' }
   return {
     sequence,
     nodeId: `n${host}`,
@@ -78,7 +84,7 @@ function stateOf(host: number, sequence: number): ClusterNetworkState {
     endpoints: [
       { ...endpoint, networkId: 'shop', address: `${TASK}/24` },
       { ...endpoint, networkId: 'ingress', address: '10.255.0.12/16' },
-      { ...endpoint, taskId: 'client', serviceId: 'client', nodeId: 'n1', networkId: 'shop', address: '10.0.1.11/24' },
+      ...Object.entries(CLIENTS).map(([taskId, address]) => ({ ...client, taskId, address })),
     ],
   }
 }
@@ -183,7 +189,8 @@ async function prepare(lab: Lab): Promise<Readonly<Record<'bare' | 'address' | '
   const program = (sequence: number): Promise<unknown> =>
     Promise.all(lab.hosts.map((host, at) => host.call('program', [stateOf(at + 1, sequence)])))
   await program(1)
-  const client = await container(first, 'client', { shop: '10.0.1.11/24' })
+  const direct = await container(first, 'direct', { shop: CLIENTS.direct })
+  const balanced = await container(first, 'balanced', { shop: CLIENTS.balanced })
   const server = await container(second, 'server', { shop: `${TASK}/24`, ingress: '10.255.0.12/16' })
   await program(2)
   const bareClient = bareSide(lab, first, 1, BARE.client)
@@ -200,8 +207,8 @@ async function prepare(lab: Lab): Promise<Readonly<Record<'bare' | 'address' | '
   const bare = `/run/netns/${bareClient}`
   return {
     bare: { name: 'VXLAN by hand', netns: bare, address: BARE.server, portBase: 0 },
-    address: { name: "the task's address", netns: client, address: TASK, portBase: 0 },
-    vip: { name: 'VIP', netns: client, address: VIP, portBase: 0 },
+    address: { name: "the task's address", netns: direct, address: TASK, portBase: 0 },
+    vip: { name: 'VIP', netns: balanced, address: VIP, portBase: 0 },
     routed: { name: 'routed into a VXLAN by hand', netns: lab.outside, address: BARE.server, portBase: 0 },
     mesh: { name: 'mesh', netns: lab.outside, address: first.address, portBase: 8_000 },
   }
