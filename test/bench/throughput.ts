@@ -35,8 +35,8 @@ const run = promisify(execFile)
 const VIP = '10.0.1.200'
 const TASK = '10.0.1.12'
 /**
- * Each path has its own client. Otherwise its connections would meet those of the other path that are still in
- * TIME_WAIT on the server, with unrelated sequence numbers, and would have to start again.
+ * Each path has its own client. With one client for both, the rate of new connections fell to a quarter. Probably they
+ * met connections of the other path that were still in TIME_WAIT on the server.
  */
 const CLIENTS = { direct: '10.0.1.11/24', balanced: '10.0.1.13/24' }
 /** Addresses in the baseline's VXLAN. The gateway is on the first host. */
