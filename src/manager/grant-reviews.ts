@@ -13,7 +13,7 @@ const stackOf = (account: StoredUser): string => grantsOf(account, 'Stacks')[0] 
 
 /**
  * Marks the wide grants of all delegated stacks. A stack with a service or a task that amounts to root is closed to its
- * deployers. Call this in the transaction that reaches `NARROW_GRANTS_LEVEL`.
+ * deployers. Call this in the transaction that reaches `GRANT_REVIEWS_LEVEL`.
  */
 export function beginGrantReviews(view: WriteView): void {
   for (const stored of [...view.list('user')].filter(isStackAccount)) {

@@ -1,7 +1,4 @@
-/**
- * RabbitMQ keeps its queues in a directory that is named after its host, and 0.4.0 gave each task another hostname. So
- * a broker that 0.4.0 has started must keep the hostname that it has.
- */
+/** RabbitMQ keeps its queues in a directory that is named after its host. So an upgrade must not change that name. */
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'

@@ -6,6 +6,8 @@ import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
 import type { CurrentUsage } from '../../src/shared/api-types/routes/metrics.ts'
+import type { StackSpecs } from '../../src/shared/api-types/releases.ts'
+import { FEATURE_LEVEL, OLDEST_LEVEL } from '../../src/shared/base/feature-level.ts'
 import type { TaskObject } from '../../src/cli/swarm-types.ts'
 import { backupsOf } from '../kit/backup-cluster.ts'
 import { PRODUCT, runCommand, TestCluster, eventually, type TestHost } from '../kit/cluster.ts'
@@ -58,7 +60,10 @@ const SERVICES = ['web', 'db', 'files', 'shop_site', 'blog_web']
 const tasks = (manager: TestHost): Promise<string> =>
   manager.docker('service', 'ps', '--format', '{{.ID}} {{.Node}} {{.DesiredState}}', ...SERVICES)
 
-const useNewFeature = (): Promise<string> => essaim(m1, 'stack', 'grant', 'reports', '--volume', 'db:ro')
+async function readFeatureLevel(): Promise<number | undefined> {
+  const { body } = await m1.api('GET', '/stacks/shop')
+  return (body as StackSpecs).FeatureLevel
+}
 
 async function upgrade(host: TestHost): Promise<void> {
   await host.killDaemon('SIGTERM')
@@ -193,10 +198,9 @@ test(`a cluster of ${PREVIOUS_COMMIT} is upgraded node by node: no request fails
     await protectedVolume(m1, 'files')
     // Here the coordinator and the workers have different builds.
     if (name === 'm1') await essaim(m1, 'backup', 'now', 'db', 'files')
-    // The second refusal is that of a leader with the previous build.
-    if (name === 'm2') await assert.rejects(useNewFeature(), /once every manager of the swarm runs|db:ro/)
+    if (name === 'm2') assert.equal(await readFeatureLevel(), OLDEST_LEVEL, 'm3 still runs the previous build')
   }
-  await eventually('the new feature level', useNewFeature)
+  await eventually('the new feature level', async () => (await readFeatureLevel()) === FEATURE_LEVEL)
   const { responses, failures, losses } = await load.stop()
 
   assert.deepEqual(failures, {}, `the first failed requests: ${JSON.stringify(losses)}`)

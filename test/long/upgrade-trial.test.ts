@@ -112,7 +112,6 @@ test(`a cluster of ${PREVIOUS_COMMIT} tries this build, deploys, and rolls back 
   await deploy('essaim', 'before')
   assert.deepEqual(await listWorkloads(), workloads, 'an unchanged project keeps its tasks')
   await deploy('essaim', 'trial')
-  await assert.rejects(all.run('essaim stack grant reports --volume archive:ro'), /an upgrade is not finished/)
 
   await upgradeUnderLoad('--undo')
   assert.deepEqual(await readVersions(), oldVersions)

@@ -26,7 +26,6 @@ import { listPointWarnings } from './point-warnings.ts'
 import { pinAll, rethrowFor, type ReleaseImageDeps } from './release-images.ts'
 import { findSeedChanges, type SeedChangeDeps } from './seed-changes.ts'
 import { checkTaskSettings, type ServiceRouteDeps } from './services.ts'
-import { needsPartialReleases, requirePartialReleases } from '../../shared/releases/partial.ts'
 import type { ReleaseCaller } from './tag-lookups.ts'
 
 export interface ReleaseRouteDeps extends ReleaseImageDeps, Pick<ServiceRouteDeps, 'localNetworkName'> {
@@ -192,7 +191,6 @@ export async function toReleaseRequest(
     }
   }
   await requireLimitedVariables(ctx, deps, stack, sent)
-  await requireScopeLevel(ctx, deps, stack, sent)
   const { desired, ...facts } = await readDesiredStack(ctx, deps, stack, sent)
   const openPorts = await findOpenPorts(deps, stack, desired, ctx.signal)
   const seedChanges = await findSeedChanges(deps, stack, { desired, sent }, ctx.signal)
@@ -224,18 +222,6 @@ async function requireLimitedVariables(
   if ((await control.getStackAccount({ reference: stack }, signal)).delegated !== true) return
   const problem = `${stack} is delegated, so its variables could make this client send your own files`
   throw failedPrecondition('client-too-old', `${problem}; deploy again with essaim 0.4 or later`)
-}
-
-/** A leader of version 0.4 would drop these fields, and deploy the request as the whole stack. */
-async function requireScopeLevel(
-  { signal }: ReleaseCaller,
-  { control }: ReleaseRouteDeps,
-  stack: string,
-  sent: SentRelease,
-): Promise<void> {
-  if (!needsPartialReleases(sent)) return
-  const { featureLevel = 0 } = await control.listReleases({ stack, number: 0, user: '' }, signal)
-  requirePartialReleases(featureLevel)
 }
 
 const NO_LOOKUPS = { failedLookups: [], foundVersions: [], missedImages: [] }

@@ -15,14 +15,12 @@ import {
   hasCode,
   ignoreFailedRequest,
   notFound,
-  notImplemented,
   unavailable,
   invalidArgument,
 } from '../../shared/base/errors.ts'
 import { SHORT_ID_LENGTH } from '../../shared/base/ids.ts'
 import type { ContainerSummary } from '../../shared/api-types/containers.ts'
 import { readAtMost } from '../../shared/base/streams.ts'
-import { mentionsUnknownCall } from '../../shared/causes/foreign-texts.ts'
 import type { ContainerEngine } from '../../engine/contract.ts'
 import type { ApiRoute, RouteContext } from '../route.ts'
 import { sendStream } from './streamed-response.ts'
@@ -323,24 +321,10 @@ async function forward(ctx: RouteContext, route: ApiRoute, engine: RemoteEngine,
     await joinConnections(ctx.hijack(type), upgraded)
     return
   }
-  if (status === 403 && PROCESS_COMMANDS.includes(keyOf(route))) {
-    await forwardRefusal(ctx, body)
-    return
-  }
   const kept = Object.fromEntries(
     RESPONSE_HEADERS.flatMap((name) => (typeof headers[name] === 'string' ? [[name, headers[name]]] : [])),
   )
   await sendStream(ctx, body, { status, contentType: type, headers: kept })
-}
-
-/** @throws not-implemented `node-too-old` if the node does not know the command */
-async function forwardRefusal(ctx: RouteContext, body: Readable): Promise<void> {
-  const reply = await readJson(body)
-  if (mentionsUnknownCall(String(reply['message']))) {
-    const advice = 'upgrade that node, or use "essaim stack stop", "start" or "restart"'
-    throw notImplemented('node-too-old', `the container's node runs a version that cannot do this; ${advice}`)
-  }
-  ctx.json(403, reply)
 }
 
 /** Returns the routes that managers may call on this node: those in FORWARDED, for containers of tasks. */

@@ -123,13 +123,9 @@ async function compare(
 }
 
 function describe(current: SeedVersion, change: SeedChange, present: FileList): Report {
-  const { written, deleted, conflicts, ...effects } = change.describe(present)
+  const { written, deleted, conflicts, replaced } = change.describe(present)
   const currentFiles = new Map(current.files)
-  const lacking = change.kept.filter((path) => currentFiles.has(path) && change.wasFile(path))
-  // A node that still runs 0.4.0 deletes every file that a version lacks.
-  const isOldNode = current.kept === undefined
-  const replaced = isOldNode ? [...effects.replaced, ...lacking] : effects.replaced
-  const kept = isOldNode ? [] : lacking
+  const kept = change.kept.filter((path) => currentFiles.has(path) && change.wasFile(path))
   return Report.create({
     conflicts: toShown(conflicts),
     conflictCount: conflicts.length,

@@ -2,7 +2,6 @@
 import { existsSync, realpathSync } from 'node:fs'
 import { ATTRIBUTES_FILE, type CopyAttributes } from '../../shared/api-types/copies.ts'
 import type { ReleaseBuild, ReleaseRequest } from '../../shared/api-types/releases.ts'
-import { COPY_ATTRIBUTES_LEVEL, FEATURE_LEVEL } from '../../shared/base/feature-level.ts'
 import { collectCopyAttributes } from '../../stacks/file-trees/copy-attributes.ts'
 import { withListings, type ListedProject } from '../../stacks/file-trees/listings.ts'
 import { LocalTrees, type Visitor } from '../../stacks/file-trees/local.ts'
@@ -22,12 +21,6 @@ export class ProjectFiles {
   readonly #trees = new Set<string>()
   /** By the digests of their trees. */
   readonly #copies = new Map<string, CopyAttributes>()
-  readonly #featureLevel: number
-
-  /** @param featureLevel of the cluster */
-  constructor(featureLevel = FEATURE_LEVEL) {
-    this.#featureLevel = featureLevel
-  }
 
   /**
    * Reads the files, and returns the digest of their tree. It sends nothing.
@@ -44,7 +37,6 @@ export class ProjectFiles {
 
   /** Returns the digest of a tree that also has the owners, modes and times of the copied files. */
   #addAttributes(files: string, { path }: ProjectPath): string {
-    if (this.#featureLevel < COPY_ATTRIBUTES_LEVEL) return files
     const attributes = collectCopyAttributes(this.#local, realpathSync(toLocalPath(path)), files)
     const tree = this.#local.addGeneratedFile(files, ATTRIBUTES_FILE, Buffer.from(JSON.stringify(attributes)))
     this.#copies.set(tree, attributes)
@@ -76,8 +68,8 @@ export class ProjectFiles {
   }
 
   /** Lists the files of the request's read-only mounts. Their uploads must have been added. */
-  withListings(request: ReleaseRequest, project: Omit<ListedProject, 'featureLevel'>): ReleaseRequest {
-    return withListings(request, this.#local, { ...project, featureLevel: this.#featureLevel })
+  withListings(request: ReleaseRequest, project: ListedProject): ReleaseRequest {
+    return withListings(request, this.#local, project)
   }
 
   /** Sends all trees that were added. @param options `onProgress` gets the number of bytes sent so far */

@@ -10,7 +10,6 @@ import { listMountedDirectories } from '../../shared/compose/project-mounts.ts'
 import { toRelease, withContexts, type ProjectRelease, type ReleaseInput } from '../../shared/compose/release.ts'
 import { toRunningStack } from '../../shared/compose/running.ts'
 import { enableServices, selectServices, type ServiceSelection } from '../../shared/compose/selection.ts'
-import { needsPartialReleases, requirePartialReleases } from '../../shared/releases/partial.ts'
 import { toDelegation } from '../../shared/compose/stored-values.ts'
 import { toApplication } from '../../shared/compose/variables/settings.ts'
 import { assessEffects } from '../../shared/risks/index.ts'
@@ -94,7 +93,7 @@ export async function readProject(
     : loaded
   const { request, uploads, checks, untracked, warnings: fileWarnings } = toScopedRelease(file, input, scope)
   cli.stderr.write(toLines(fileWarnings))
-  const files = new ProjectFiles(known.running.featureLevel)
+  const files = new ProjectFiles()
   const { digests, warnings } = await files.addAll(uploads)
   cli.stderr.write(toLines(warnings))
   const listed = files.withListings(request, { ...known, workingDir: file.directory.workingDir, uploads, digests })
@@ -127,9 +126,7 @@ function toScopedRelease(file: ComposeFile, input: ReleaseInput, scope: ProjectS
   const whole = toRelease(file, input)
   if (scope === undefined) return whole
   const selected = selectServices(whole, file, input.stack, scope)
-  const release = scope.adjust?.(selected, file) ?? selected
-  if (needsPartialReleases(release.request)) requirePartialReleases(input.running.featureLevel)
-  return release
+  return scope.adjust?.(selected, file) ?? selected
 }
 
 function adviseOnOverride(cli: Cli, needed: NeededOverride | undefined): string {

@@ -3,7 +3,6 @@ import { VolumesService } from '../../../proto/gen/volumes.ts'
 import { readDate } from '../../shared/base/dates.ts'
 import { attemptEach } from '../../shared/base/each.ts'
 import { hasClass, hasCode } from '../../shared/base/errors.ts'
-import { RANDOM_RECORD_NAME_LEVEL } from '../../shared/base/feature-level.ts'
 import { ReconcileLoop } from '../../shared/base/reconcile-loop.ts'
 import { bestEffort } from '../../shared/base/best-effort.ts'
 import type { DiskCleanup } from '../../shared/disk/contract.ts'
@@ -104,13 +103,7 @@ export function createDirectoryResponder(
       ? await runFileJob('describeFiles', { target, paths }, { clock, signal, mayHang: mayHang(target) })
       : []
   })
-  return {
-    workerFeature: () => ({
-      received(frame) {
-        if (frame.$case === 'featureLevel') volumes.mayRenameSeedRecords = frame.value >= RANDOM_RECORD_NAME_LEVEL
-      },
-    }),
-  }
+  return {}
 }
 
 interface MoveNeeds extends Pick<MoveComponents, 'peers' | 'makeRoom'> {

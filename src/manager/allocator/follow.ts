@@ -269,9 +269,9 @@ function isOrphaned(task: Task): boolean {
   return task.status?.state === TaskState.ORPHANED
 }
 
-/** Services with routes join or leave the ingress network, and a new feature level may give replicas an identity. */
+/** Services with routes join or leave the ingress network. */
 function concernsAllServices({ object, previous }: Change<'cluster'>): boolean {
-  return !isDeepStrictEqual(object.http, previous?.http) || object.featureLevel !== previous?.featureLevel
+  return !isDeepStrictEqual(object.http, previous?.http)
 }
 
 function changesPlace({ object, previous }: Change<'volume'>): boolean {

@@ -53,7 +53,7 @@ export function writeServices(view: WriteView, ids: readonly string[], follower:
   for (const id of ids) {
     const service = view.get('service', id)
     if (service === undefined) continue
-    if (hasSlots(view, service)) follower.slots.add(id)
+    if (hasSlots(service)) follower.slots.add(id)
     const outcome = allocateService(service, view, follower.allocations, logins.has(id))
     if (outcome.kind === 'failed') {
       follower.failService(id, outcome.reason)
@@ -74,12 +74,11 @@ export function writeServices(view: WriteView, ids: readonly string[], follower:
   }
 }
 
-const hasSlots = (view: ReadView, service: Service): boolean =>
-  service.identities !== undefined || keepsIdentity(view, service)
+const hasSlots = (service: Service): boolean => service.identities !== undefined || keepsIdentity(service)
 
 function openSlots(view: WriteView, serviceId: string, follower: Follower, taken: Taken): SlotAllocator | undefined {
   const service = view.get('service', serviceId)
-  return service && hasSlots(view, service) ? new SlotAllocator(view, service, follower.allocations, taken) : undefined
+  return service && hasSlots(service) ? new SlotAllocator(view, service, follower.allocations, taken) : undefined
 }
 
 /** Records the addresses of these services' replicas with data, and passes them on to the tasks that wait for them. */

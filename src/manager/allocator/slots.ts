@@ -12,7 +12,7 @@ import { ipamPluginOf } from '../../shared/service-spec/plugin-names.ts'
 import { findLastRun, findSlot, hasIdentity, hasOneDataReplica, inheritHostname } from '../identity/index.ts'
 import { keepsIdentity, listKeptAddresses, listSlotTasks, MAX_SLOTS, toSlotKey } from '../identity/index.ts'
 import type { ReadView, WriteView } from '../store/contract.ts'
-import { isDead, isUnplaced, shouldRun, stateOf, predatesReplicas } from '../task-rules/task-life.ts'
+import { isDead, isUnplaced, shouldRun, stateOf } from '../task-rules/task-life.ts'
 import { holdingsOf, includesHolding, type Allocations, type Holding } from './allocations.ts'
 import { isEnded } from './tasks.ts'
 
@@ -62,7 +62,7 @@ export class SlotAllocator {
     const successor = this.#maybeHandOver(this.#withSlotAddresses(newest), others)
     if (successor !== newest) this.#view.update('task', successor)
     this.#maybeNameSlot(successor)
-    if (!hasIdentity(this.#view, this.#service, successor)) return
+    if (!hasIdentity(this.#service, successor)) return
     this.#recordAddresses(successor)
     // A task that was assigned before its slot had an identity may have started only now, with a hostname of its own.
     const runsUnderOwnId = successor.hostname === undefined && stateOf(successor) >= TaskState.STARTING
@@ -111,7 +111,7 @@ export class SlotAllocator {
     const { slots } = this.#identities
     const key = toSlotKey(task)
     if (findSlot(this.#service, task) !== undefined || slots.length >= MAX_SLOTS) return
-    if (!keepsIdentity(this.#view, this.#service) || this.#isOfRemovedNode(key)) return
+    if (!keepsIdentity(this.#service) || this.#isOfRemovedNode(key)) return
     const lastRun = findLastRun(listSlotTasks(this.#view, task))
     inheritHostname(this.#view, this.#service, lastRun ?? task)
     const addresses = lastRun === undefined ? [] : this.#reclaimAddresses(lastRun)
@@ -138,7 +138,7 @@ export class SlotAllocator {
   }
 
   #listSlotAddresses(task: Task): readonly Holding[] {
-    if (!hasIdentity(this.#view, this.#service, task)) return []
+    if (!hasIdentity(this.#service, task)) return []
     return findSlot(this.#service, task)?.addresses.filter((holding) => this.#isKeptOn(holding)) ?? []
   }
 
@@ -191,10 +191,7 @@ export class SlotAllocator {
     const { addresses = [], wasNamed = false } = findSlot(this.#service, task) ?? {}
     this.#changeSlot(task, { addresses: addresses.filter((holding) => !includesHolding(shared, holding)) })
     if (wasNamed) this.#write({ retired: [...this.#identities.retired, ...shared].slice(-MAX_RETIRED) })
-    const renewed = { ...withAddresses(task, fresh), addressesWithheld: undefined }
-    // Version 0.4.0 would start its prepared container with the old addresses. So the slot needs a new task.
-    const isOnOldWorker = predatesReplicas(this.#view.get('node', task.nodeId))
-    return isOnOldWorker ? { ...renewed, desiredState: TaskState.SHUTDOWN, isDisplaced: true } : renewed
+    return { ...withAddresses(task, fresh), addressesWithheld: undefined }
   }
 }
 

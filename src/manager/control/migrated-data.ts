@@ -13,9 +13,7 @@ import {
   HOSTNAMES_LABEL,
   toAdditionLabels,
 } from '../../shared/api-types/migration-labels.ts'
-import { REPLICAS_LEVEL } from '../../shared/base/feature-level.ts'
 import { containerOf } from '../service-state.ts'
-import type { ReadView } from '../store/index.ts'
 
 interface KeptAdditions {
   readonly spec: ServiceSpec
@@ -24,9 +22,9 @@ interface KeptAdditions {
 }
 
 /** Returns the traits of a new service if it was a service of a Compose project. */
-export function findMigratedTraits(view: ReadView, spec: ServiceSpec): Pick<Service, 'behavesAsInCompose' | 'setup'> {
+export function findMigratedTraits(spec: ServiceSpec): Pick<Service, 'behavesAsInCompose' | 'setup'> {
   const isFromCompose = spec.annotations?.labels[HOSTNAMES_LABEL] !== undefined
-  if (!isFromCompose || (view.cluster()?.featureLevel ?? 0) < REPLICAS_LEVEL) return {}
+  if (!isFromCompose) return {}
   // Like a new service of a release, it is no server until a fact says so.
   return { behavesAsInCompose: true, setup: { releaseId: '', isDone: false, mayFinish: true } }
 }

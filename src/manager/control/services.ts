@@ -164,7 +164,7 @@ export function addService(
   requireFreeName(view, 'service', accepted.annotations, taken)
   const service = withInheritedPlaces(view, {
     ...newService(id, accepted, change.atMs),
-    ...findMigratedTraits(view, accepted),
+    ...findMigratedTraits(accepted),
     ...traits,
   })
   requireIngress(view, service)

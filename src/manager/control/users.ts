@@ -7,10 +7,9 @@ import { ApiSettings, StoredUser, type Task, type UserSpec } from '../../../prot
 import type { ReleaseReply } from '../../../proto/gen/releases.ts'
 import { describeCredential, findAccount, findDeployer, grantsOf } from '../../shared/access/index.ts'
 import { isDelegated, isStackAccount, listMisfits, mayDeploy, nameOf } from '../../shared/access/index.ts'
-import { isNarrowGrant, listGrants, refusal, validateUserSpec } from '../../shared/access/index.ts'
+import { listGrants, refusal, validateUserSpec } from '../../shared/access/index.ts'
 import { STACK_ACCOUNT } from '../../shared/api-types/users.ts'
 import { failedPrecondition, notImplemented } from '../../shared/base/errors.ts'
-import { NARROW_GRANTS_LEVEL, requireLevel } from '../../shared/base/feature-level.ts'
 import { newClusterObjectId } from '../../shared/base/ids.ts'
 import { createRoot } from '../ca/authority.ts'
 import { requireSafeDnsCommand } from '../dns-command.ts'
@@ -129,8 +128,6 @@ async function grantToStack(parts: ControlParts, request: PutUserRequest): Promi
     const differs = formatReach(before.spec) !== formatReach(spec)
     if (differs) requireChangeable(view, stack)
     const grants = listGrants({ ...before, spec })
-    if (grants.some(isNarrowGrant))
-      requireLevel(view.cluster()?.featureLevel ?? 0, NARROW_GRANTS_LEVEL, 'a grant can have ":ro" or an address')
     requireSafeDnsCommand(view.cluster()?.http?.acme?.dnsProvider, grants)
     const undecided = before.undecided === true && listMisfits(view, { ...before, spec }).length > 0
     const account = { ...before, spec, undecided: undecided || undefined }

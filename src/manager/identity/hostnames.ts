@@ -23,7 +23,7 @@ const MAX_INHERITED = 4_096
  */
 export function chooseHostname(view: ReadView, task: Task): string | undefined {
   const service = view.get('service', task.serviceId)
-  if (service === undefined || !hasIdentity(view, service, task)) return undefined
+  if (service === undefined || !hasIdentity(service, task)) return undefined
   return findSlotHostname(view, service, task)
 }
 
@@ -34,7 +34,7 @@ export function chooseHostname(view: ReadView, task: Task): string | undefined {
  */
 export function withReplicaHostname(view: ReadView, service: Service, volume?: Volume): TaskSpec | undefined {
   const spec = service.spec?.task
-  if (!keepsIdentity(view, service)) return spec
+  if (!keepsIdentity(service)) return spec
   const [slot = 1] = volume?.claims.find(({ serviceName }) => serviceName === nameOf(service))?.slots ?? []
   const place = volume && { nodeId: volume.nodeId, volumeIds: [volume.id] }
   const task = { ...Task.create(), ...place, serviceId: service.id, slot, spec }

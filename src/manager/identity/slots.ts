@@ -1,7 +1,6 @@
 /** Decides which services and tasks are replicas with data. */
 import { MountType, TaskState, UpdateOrder } from '../../../proto/gen/objects.ts'
 import type { Mount, Service, SlotIdentity, Task, TaskSpec } from '../../../proto/gen/objects.ts'
-import { REPLICAS_LEVEL } from '../../shared/base/feature-level.ts'
 import { listDataMounts } from '../../shared/service-spec/data-mounts.ts'
 import { mayHoldData } from '../../shared/volumes/host-directories.ts'
 import type { ReadView } from '../store/index.ts'
@@ -29,15 +28,15 @@ export function hasDataReplicas(service: Service): boolean {
 }
 
 /** Returns true if the service's new tasks take over the hostname and the addresses of their slots. */
-export function keepsIdentity(view: ReadView, service: Service): boolean {
+export function keepsIdentity(service: Service): boolean {
   // The rollback of a first release ends `behavesAsInCompose`, but the data still needs its hostname.
   if (service.behavesAsInCompose !== true && service.identities === undefined) return false
-  return (view.cluster()?.featureLevel ?? 0) >= REPLICAS_LEVEL && hasDataReplicas(service)
+  return hasDataReplicas(service)
 }
 
 /** Returns true if the task takes over its slot's identity. Its spec and update order may differ from the service's. */
-export function hasIdentity(view: ReadView, service: Service, task: Task): boolean {
-  return task.exclusive && keepsIdentity(view, service) && writesData(task.spec)
+export function hasIdentity(service: Service, task: Task): boolean {
+  return task.exclusive && keepsIdentity(service) && writesData(task.spec)
 }
 
 /** Returns the value of `SlotIdentity.key`. */

@@ -1,7 +1,6 @@
 /** Handlers for GetCluster and UpdateCluster. Replies contain no keys. */
 import type { Clock } from '../../shared/base/clock.ts'
 import { failedPrecondition, invalidArgument, notFound } from '../../shared/base/errors.ts'
-import { requireLevel, STACK_TAGS_LEVEL } from '../../shared/base/feature-level.ts'
 import type { Random } from '../../shared/base/random.ts'
 import type { ControlService, UpdateClusterRequest } from '../../../proto/gen/control.ts'
 import type { Cluster, ClusterSpec, JoinTokens, RootCa } from '../../../proto/gen/objects.ts'
@@ -38,8 +37,6 @@ export function createClusterHandlers(components: ClusterHandlerComponents): Clu
       const seen = store.view((view) => clusterOf(view, ''))
       const spec = completeSpec(request.spec ?? seen.spec)
       checkSpec(spec)
-      if (spec.noImageCheck === true)
-        requireLevel(seen.featureLevel, STACK_TAGS_LEVEL, 'the daily check of images starts, and can be turned off,')
       const rootCa = await changedRoot(roots, seen, spec)
       await store.update((view) => {
         const cluster = clusterOf(view, '')

@@ -8,7 +8,7 @@ import {
   DATABASES_LEVEL,
   DELEGATION_LEVEL,
   FEATURE_LEVEL,
-  NARROW_GRANTS_LEVEL,
+  GRANT_REVIEWS_LEVEL,
 } from '../../shared/base/feature-level.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import { NodeRole, Reachability, type Cluster, type Node } from '../../../proto/gen/objects.ts'
@@ -181,6 +181,6 @@ function raiseLevel(view: WriteView, level: number): void {
   if (cluster === undefined || cluster.featureLevel >= level || holdsLevel(cluster)) return
   view.update('cluster', { ...cluster, featureLevel: level })
   if (cluster.featureLevel < DELEGATION_LEVEL && level >= DELEGATION_LEVEL) moveGrantsToStacks(view)
-  if (cluster.featureLevel < NARROW_GRANTS_LEVEL && level >= NARROW_GRANTS_LEVEL) beginGrantReviews(view)
+  if (cluster.featureLevel < GRANT_REVIEWS_LEVEL && level >= GRANT_REVIEWS_LEVEL) beginGrantReviews(view)
   if (cluster.featureLevel < DATABASES_LEVEL && level >= DATABASES_LEVEL) keepExistingSharing(view)
 }

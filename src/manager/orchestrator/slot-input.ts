@@ -34,7 +34,7 @@ function staysForReboot({ spec, specVersion }: Service, input: SlotInput): boole
   if (task === undefined || others.length > 0 || isDead(task)) return false
   const node = input.nodeOf(task)
   const mustStop = task.slot === 0 ? node?.eviction?.global === true : awaitsReboot(task, node)
-  if (!mustStop || !canHalt(task, node) || isDrained(node) || input.isDirty(task)) return false
+  if (!mustStop || !canHalt(task) || isDrained(node) || input.isDirty(task)) return false
   // The service may have got other constraints since the task was created.
   const replacement = { ...task, spec: spec?.task, specVersion }
   return ['free', 'anchored'].includes(input.standingOf(task)) && !input.fitsElsewhere(replacement)

@@ -238,7 +238,7 @@ function classOf(task: Task, input: SlotInput): TaskClass {
   const { stop, nodeOf, standingOf, needsFreshContainer, nowMs } = input
   if (isDead(task)) return task.startAfterMs > nowMs ? 'held' : 'failed'
   // If the task cannot outlive its process, its replacement waits for the start instead.
-  if (stop?.isDue === true && !canHalt(task, nodeOf(task)) && task.desiredState > TaskState.READY) return 'evicted'
+  if (stop?.isDue === true && !canHalt(task) && task.desiredState > TaskState.READY) return 'evicted'
   if (task.nodeId === '') return 'fit'
   const node = nodeOf(task)
   const standing = standingOf(task)

@@ -1,32 +1,25 @@
 /** Decides when a stop has taken effect, and records the stops of single replicas. See docs/design/stops.md. Pure. */
-import {
-  ServiceStop,
-  TaskState,
-  type LocalOrder,
-  type Service,
-  type Task,
-  type Node,
-} from '../../../proto/gen/objects.ts'
+import { ServiceStop, TaskState, type LocalOrder, type Service, type Task } from '../../../proto/gen/objects.ts'
 import { findStopOrder, isStoppedTask, toSlotKey, staysStopped } from '../../shared/service-spec/stops.ts'
 import type { ReadView, WriteView } from '../store/index.ts'
 import { maybeRevive } from './revival.ts'
 import { withUnfinishedSetup } from './setup.ts'
-import { isDead, mayRun, shouldRun, stateOf, predatesReplicas } from './task-life.ts'
+import { isDead, mayRun, shouldRun, stateOf } from './task-life.ts'
 
 /** Returns true if the node can stop the task's process and keep the task. */
-export function canHalt({ supervision }: Task, node: Node | undefined): boolean {
-  return supervision !== undefined && !predatesReplicas(node)
+export function canHalt({ supervision }: Task): boolean {
+  return supervision !== undefined
 }
 
 /**
  * Returns true unless it is certain that the task has no process. The state READY alone does not prove that, because
  * the node may have begun a start that it has not reported yet.
  */
-function mayHaveProcess(view: ReadView, task: Task, orderId: string): boolean {
+function mayHaveProcess(task: Task, orderId: string): boolean {
   if (!mayRun(task)) return false
   if (!isStoppedTask(task) || stateOf(task) > TaskState.READY) return true
   // Such a task can be a stopped one only if it has never been allowed to start.
-  if (!canHalt(task, view.get('node', task.nodeId))) return false
+  if (!canHalt(task)) return false
   return orderId !== '' && task.status?.confirmedStopId !== orderId
 }
 
@@ -34,7 +27,7 @@ function mayHaveProcess(view: ReadView, task: Task, orderId: string): boolean {
 export function listStoppingTasks(view: ReadView, service: Service): readonly Task[] {
   return [...view.tasks({ serviceId: service.id })].filter((task) => {
     const order = findStopOrder(service, toSlotKey(task))
-    return order !== undefined && mayHaveProcess(view, task, order.id)
+    return order !== undefined && mayHaveProcess(task, order.id)
   })
 }
 

@@ -7,7 +7,6 @@ import {
   type Task,
   RestartCondition,
 } from '../../../proto/gen/objects.ts'
-import { REPLICAS_LEVEL } from '../../shared/base/feature-level.ts'
 import { wantsRoutes } from '../../shared/http-routes/index.ts'
 import { isServer } from '../../shared/service-spec/process.ts'
 import type { ReadView } from '../store/index.ts'
@@ -25,7 +24,6 @@ const known = new WeakMap<Service, { readonly index: number; readonly supervisio
 /** Returns the `Task.supervision` of the service's current tasks; undefined if they are replaced, as in Swarm. */
 export function findSupervision(view: ReadView, service: Service | undefined): Supervision | undefined {
   if (service?.behavesAsInCompose !== true || service.jobStatus !== undefined) return undefined
-  if ((view.cluster()?.featureLevel ?? 0) < REPLICAS_LEVEL) return undefined
   const cached = known.get(service)
   if (cached?.index === view.index) return cached.supervision
   const condition = findChosenCondition(service.spec)

@@ -10,7 +10,6 @@ import {
 import { findBlockingCondition } from '../../shared/causes/conditions.ts'
 import { findTaskCause } from '../../shared/causes/tasks.ts'
 import { findRestartCondition, hasProcess, isUnhealthy, listRuns } from '../../shared/service-spec/process.ts'
-import { REPLICAS_LEVEL } from '../../shared/base/feature-level.ts'
 
 export function stateOf(task: Task): number {
   return task.status?.state ?? TaskState.NEW
@@ -107,11 +106,6 @@ export function isServing(task: Task): boolean {
  */
 export function isLost(node: Node | undefined): boolean {
   return node === undefined || node.status?.state === NodeState.DOWN
-}
-
-/** Returns true for a node of version 0.4.0. The cluster's feature level does not wait for workers. */
-export function predatesReplicas(node: Node | undefined): boolean {
-  return (node?.description?.featureLevel || REPLICAS_LEVEL) < REPLICAS_LEVEL
 }
 
 export function isDrained(node: Node | undefined): boolean {

@@ -6,7 +6,6 @@
  */
 import { OperationPhase, Volume, VolumeOperation, type Node, NodeState } from '../../../proto/gen/objects.ts'
 import { conflict, failedPrecondition } from '../../shared/base/errors.ts'
-import { REPLICAS_LEVEL } from '../../shared/base/feature-level.ts'
 import { followRestore } from '../../shared/replication/index.ts'
 import { volumeKeys, type ReadView, type WriteView } from '../store/index.ts'
 import { withOwner } from './mounts.ts'
@@ -85,9 +84,9 @@ export function enterPhase(view: WriteView, operationId: string, phase: Operatio
 }
 
 /** Returns true if nothing has stopped the containers of the volume's owner for its operation. */
-function mayStillServe(view: ReadView, { operation, replication }: Volume): boolean {
+function mayStillServe({ operation, replication }: Volume): boolean {
   const hasLeaseEnded = operation?.kind?.$case === 'takeover' && replication?.terms?.automatic === true
-  return operation?.fenced === true && !hasLeaseEnded && (view.cluster()?.featureLevel ?? 0) >= REPLICAS_LEVEL
+  return operation?.fenced === true && !hasLeaseEnded
 }
 
 /** Makes the staged volumes the current data. From here on, the operation cannot be undone. */
@@ -103,7 +102,7 @@ export function commitOperation(view: WriteView, operationId: string): void {
       dataId: volume.dataId,
       keepAs,
       released: false,
-      ...(mayStillServe(view, volume) && { mayBeServed: true }),
+      ...(mayStillServe(volume) && { mayBeServed: true }),
     }
     view.update('volume', {
       ...withOwner(volume, { nodeId, hostname: view.get('node', nodeId)?.description?.hostname ?? '' }),

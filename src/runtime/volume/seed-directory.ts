@@ -9,7 +9,7 @@ import { closeSync, fstatSync, renameSync } from 'node:fs'
 import { SEED_DIRECTORY } from '../../shared/api-types/seeds.ts'
 import { ON_PATH, openDirectoryAt, openEntry, readEntries, removeEntry, within } from '../tree/index.ts'
 
-/** Version 0.4 knows only this name. A new record has it until `protectSeedDirectory` is called. */
+/** A new record has this name until `protectSeedDirectory` is called. */
 const FIXED_NAME = 'files.json'
 const RANDOM_NAME = /^files-[\da-f-]{36}\.json$/
 /** A task can create any number of entries. A record beyond this number counts as missing. */
@@ -22,7 +22,7 @@ async function listNames(directory: number): Promise<readonly string[]> {
 }
 
 /**
- * Returns the name of the record, which need not exist. If there are two, an earlier version has written the newer one.
+ * Returns the name of the record, which need not exist. If there are two, the one with the fixed name is newer.
  *
  * @param directory the open `SEED_DIRECTORY`
  */
@@ -32,10 +32,7 @@ export async function findRecordName(directory: number): Promise<string> {
 }
 
 /** Call this before a task starts. @throws the system's error */
-export async function protectSeedDirectory(
-  volume: number,
-  { mayRenameRecord }: { readonly mayRenameRecord: boolean },
-): Promise<void> {
+export async function protectSeedDirectory(volume: number): Promise<void> {
   using opened = new DisposableStack()
   const directory = openDirectoryAt(volume, SEED_DIRECTORY)
   if (directory === undefined) return
@@ -48,7 +45,7 @@ export async function protectSeedDirectory(
     if (!stats.isSymbolicLink()) giveToRoot(fd, stats.isDirectory() ? 0o700 : 0o600)
   }
   giveToRoot(directory, 0o755)
-  if (!mayRenameRecord || !names.includes(FIXED_NAME)) return
+  if (!names.includes(FIXED_NAME)) return
   for (const outdated of names.filter((name) => RANDOM_NAME.test(name))) await removeEntry(directory, outdated)
   renameSync(within(directory, FIXED_NAME), within(directory, `files-${randomUUID()}.json`))
 }

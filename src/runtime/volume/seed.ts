@@ -48,8 +48,6 @@ export interface SeedRequest {
   readonly writer?: Owner | undefined
   /** Of the copy that fills a new volume. If it is personal, the writer also gets the files that are not recorded. */
   readonly copy?: CopyAttributes | undefined
-  /** No version that needs the record's fixed name can come back. */
-  readonly mayRenameRecord?: boolean
 }
 
 /** In the record's directory: the file that is being written. */
@@ -61,7 +59,7 @@ const INCOMING = 'incoming'
  * @throws invalid-argument `bad-seed`; the system's error
  */
 export async function writeSeed(request: SeedRequest): Promise<string | undefined> {
-  const { source, subpath = '', writer, copy, mayRenameRecord = false } = request
+  const { source, subpath = '', writer, copy } = request
   using volume = sealTree(request.target, 'write')
   if (copy !== undefined) await finishCopy(volume.fd, copy)
   const { files, keptIn } = await updateFiles(volume.fd, source)
@@ -73,7 +71,7 @@ export async function writeSeed(request: SeedRequest): Promise<string | undefine
   const mounted = unlessErrno(['ENOTDIR', 'ELOOP'], () => openDirectories(volume.fd, subpath))
   if (mounted !== undefined) opened.adopt(mounted, closeSync)
   if (mounted !== undefined && writer !== undefined) await giveAway(mounted, writer, isOfProject)
-  await protectSeedDirectory(volume.fd, { mayRenameRecord })
+  await protectSeedDirectory(volume.fd)
   return keptIn
 }
 

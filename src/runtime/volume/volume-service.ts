@@ -58,8 +58,6 @@ export interface VolumeOptions {
 export class Volumes implements VolumeService {
   readonly cluster: ClusterDisk & RetiredCopies
   readonly kept: KeptDisk
-  /** See `SeedRequest.mayRenameRecord`. False until a manager has sent the cluster's feature level. */
-  mayRenameSeedRecords = false
   readonly #directories: VolumeDirectories
   readonly #plugins: VolumePlugins | undefined
   readonly #clock: Clock
@@ -436,8 +434,7 @@ export class Volumes implements VolumeService {
     await this.#volumes.changes.run(name, async () => {
       const target = mountPointOf(this.#need(name))
       const options = { mayHang: mayHang(target), clock: this.#clock }
-      const mayRenameRecord = this.mayRenameSeedRecords
-      const keptIn = await runFileJob('writeSeed', { ...request, target, mayRenameRecord }, options)
+      const keptIn = await runFileJob('writeSeed', { ...request, target }, options)
       if (keptIn !== undefined) this.#logger.warn({ volume: name, keptIn }, "the project's files replace a task's")
     })
   }

@@ -1,13 +1,6 @@
 /** The grants that can be restricted: a volume to reading (`media:ro`), and ports to one address (`127.0.0.1:5432`). */
 import type { Mount, PortConfig, StoredUser } from '../../../proto/gen/objects.ts'
-import { NARROW_GRANTS_LEVEL } from '../base/feature-level.ts'
-import { grantsOf, type Grant, type WholeStore } from './users.ts'
-
-export const isNarrowGrant = ({ grant, value }: Grant): boolean =>
-  (grant === 'Volumes' || grant === 'Ports') && value.includes(':')
-
-const storesNarrowGrants = (facts: WholeStore): boolean =>
-  (facts.cluster()?.featureLevel ?? NARROW_GRANTS_LEVEL) >= NARROW_GRANTS_LEVEL
+import { grantsOf } from './users.ts'
 
 /** The node writes the files of a seed into the volume, even if the task's mount is read-only. */
 export const onlyReads = ({ readOnly, volume }: Mount): boolean => readOnly && volume?.seed === undefined
@@ -27,12 +20,11 @@ export function isGrantedVolume(account: StoredUser, mount: Mount): boolean {
 }
 
 /** Returns the narrowest grant that allows the mount of a volume. */
-export const toVolumeGrant = (facts: WholeStore, mount: Mount): string =>
-  onlyReads(mount) && storesNarrowGrants(facts) ? `${mount.source}:ro` : mount.source
+export const toVolumeGrant = (mount: Mount): string => (onlyReads(mount) ? `${mount.source}:ro` : mount.source)
 
 /** Returns the narrowest grant that allows a published port. */
-export const toPortGrant = (facts: WholeStore, { hostAddress, publishedPort }: PortConfig): string =>
-  hostAddress && storesNarrowGrants(facts) ? `${hostAddress}:${publishedPort}` : String(publishedPort)
+export const toPortGrant = ({ hostAddress, publishedPort }: PortConfig): string =>
+  hostAddress ? `${hostAddress}:${publishedPort}` : String(publishedPort)
 
 interface PortGrant {
   /** An IPv4 address or subnet, or '' for all addresses. */

@@ -189,7 +189,7 @@ function authorizePorts(deployer: Deployer, before: ServiceSpec | undefined, { e
     const usable = reserved.includes(port) ? grants.filter(({ first, last }) => first === last) : grants
     if (usable.some((grant) => coversPort(grant, config))) continue
     if (port === 0) throw refusal(user, 'EndpointSpec.Ports', 'publish a random port', { advice: 'name the port' })
-    const needed = toPortGrant(facts, config)
+    const needed = toPortGrant(config)
     reportMissing(deployer, 'EndpointSpec.Ports', `publish the port ${needed}`, ['Ports', needed])
   }
 }

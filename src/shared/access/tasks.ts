@@ -218,7 +218,7 @@ export function authorizeVolumeSource(deployer: Deployer, { name, labels }: Volu
  * `claims.ts`).
  */
 function authorizeVolumeMount(deployer: Deployer, mount: Mount, serviceName: string): void {
-  const { user, facts } = deployer
+  const { user } = deployer
   const { source, volume } = mount
   const { driverName = '', driverOptions = {}, labels = {} } = volume ?? {}
   const allowed = VOLUME_OPTIONS.get(driverName || 'local')
@@ -228,7 +228,7 @@ function authorizeVolumeMount(deployer: Deployer, mount: Mount, serviceName: str
   const pattern = source === '' || isGranted ? undefined : toPattern(deployer, MOUNTS, source, serviceName)
   const stack = pattern === undefined ? ownerOf(labels) : findPrefix(grantsOf(user, 'Stacks'), pattern)
   const action = `${findVolumeAccess(user, source) === 'read' ? 'write to' : 'mount'} the volume ${source}`
-  const report = (): void => reportMissing(deployer, MOUNTS, action, ['Volumes', toVolumeGrant(facts, mount)])
+  const report = (): void => reportMissing(deployer, MOUNTS, action, ['Volumes', toVolumeGrant(mount)])
   if (stack === undefined || (stack !== '' && !mayDeploy(user, stack))) {
     report()
     return
@@ -260,7 +260,7 @@ export function authorizeDeviceVolumes({ user, facts, isAdmin }: Deployer, servi
     for (const { description } of facts.list('node')) {
       if (!description?.deviceVolumes?.values.some((name) => matches(pattern, name))) continue
       const action = `use the volume ${source}, which has a device or a plugin on node ${description.hostname}`
-      throw refusal(user, MOUNTS, action, ['Volumes', toVolumeGrant(facts, mount)])
+      throw refusal(user, MOUNTS, action, ['Volumes', toVolumeGrant(mount)])
     }
   }
 }
@@ -282,7 +282,7 @@ export function authorizeMountedVolumes({ user, facts }: Deployer, task: Task, m
     if (!volumes.some((each) => isMountedAs(task, source, each)))
       throw refusal(user, MOUNTS, `use the volume ${source}, which may have a device or a plugin`, [
         'Volumes',
-        toVolumeGrant(facts, mount),
+        toVolumeGrant(mount),
       ])
   }
 }

@@ -25,9 +25,6 @@ export function translateTaskError(error: string): TaskCause {
 /** The kernel's error also arrives in the output of tar, the OCI runtime and plugins. */
 export const mentionsFullDisk = (text: string): boolean => /no space left|ENOSPC/i.test(text)
 
-/** Version 0.4.0 refuses a call that it does not know as if a permission were missing. */
-export const mentionsUnknownCall = (text: string): boolean => text.endsWith(' has no authorisation rule')
-
 function translateExit(error: string): TaskCause {
   const [status, digits = '0'] = /^task: non-zero exit \((\d{1,10})\)/.exec(error) ?? []
   const exitCode = error.startsWith('killed: ') ? 137 : Number(digits)

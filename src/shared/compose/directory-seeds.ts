@@ -2,7 +2,6 @@
 import type { BuildOptions } from '../api-types/releases.ts'
 import { MAX_SEED_FILES, UNTRACKED_CHOICES, type UntrackedChoice } from '../api-types/seeds.ts'
 import { hasClass } from '../base/errors.ts'
-import { SEED_MANIFEST_LEVEL } from '../base/feature-level.ts'
 import { parseDockerfile, predictPaths } from '../dockerfile/index.ts'
 import { contextOf, type Upload } from './build-contexts.ts'
 import { findImage } from './builds.ts'
@@ -73,7 +72,7 @@ export function planSeed(
   }
   const seeds = findSeeds([...conversion.running.values(), ...conversion.earlier], volume)
   const [stored] = seeds.flatMap(({ Untracked }) => UNTRACKED_CHOICES.filter((each) => each === Untracked))
-  const hasSeed = exists && seeds.some(({ Image }) => Boolean(Image)) && conversion.featureLevel >= SEED_MANIFEST_LEVEL
+  const hasSeed = exists && seeds.some(({ Image }) => Boolean(Image))
   const choice = chooseUntracked(subject, exists, stored)
   return {
     options: given({ Directory: volume.name, Untracked: choice }),

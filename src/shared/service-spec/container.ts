@@ -1,7 +1,6 @@
 /** The fields of a service's container spec. `index.ts` explains the rows. */
 import * as stored from '../../../proto/gen/objects.ts'
 import type { DeviceMapping, HealthConfig, Ulimit } from '../api-types/containers.ts'
-import { UMASK_LEVEL } from '../base/feature-level.ts'
 import {
   always,
   checked,
@@ -335,7 +334,6 @@ export const CONTAINER = table(stored.ContainerSpec.create(), [
   // This is text, because 0 is a valid mask, and so cannot stand for "not set".
   safeRow('Umask', 'umask', zeroAsOmitted(text), 'umask of the processes, in octal (Essaim)', {
     own: true,
-    level: UMASK_LEVEL,
     example: '027',
     validate: (mask) => !/^0?[0-7]{0,3}$/.test(mask) && `Umask must be octal, from 000 to 777, not '${mask}'`,
     apply: (mask) => ({ HostConfig: { Umask: parseInt(mask, 8) } }),

@@ -4,7 +4,6 @@ import { PLACEHOLDER_FILES } from '../../shared/api-types/releases.ts'
 import type { ReleaseRequest, ShippedListing, ShippedPath } from '../../shared/api-types/releases.ts'
 import { DIRECTORY_ENTRY } from '../../shared/api-types/seeds.ts'
 import { hasCode } from '../../shared/base/errors.ts'
-import { SHIPPED_LISTING_LEVEL } from '../../shared/base/feature-level.ts'
 import { basename, relative } from '../../shared/compose/files.ts'
 import type { Upload } from '../../shared/compose/release.ts'
 import type { LocalTrees } from './local.ts'
@@ -22,12 +21,10 @@ export interface ListedProject {
   readonly isTracked: (path: string) => boolean
   /** Says whether a single mounted file is not in git. */
   readonly isLocal: (path: string) => boolean
-  readonly featureLevel: number
 }
 
 /** Gives each read-only mount its `Listing`. The request's `Context` fields must still have the ids of the uploads. */
 export function withListings(request: ReleaseRequest, local: LocalTrees, project: ListedProject): ReleaseRequest {
-  if (project.featureLevel < SHIPPED_LISTING_LEVEL) return request
   const mounts = request.Services.flatMap(({ Shipped = [] }) => Shipped).filter(({ Seed }) => Seed === undefined)
   const maxLength = MAX_LISTINGS_LENGTH / mounts.length
   const uploads = project.uploads.filter(({ kind }) => kind === 'file' || kind === 'directory')

@@ -117,7 +117,7 @@ test("no link of a task is followed, also not in the place of the record, and no
     const volume = write({})
     await seed(volume, { 'a/victim': '1', 'gone/victim': 'host', file: '1' })
     write(attack, volume)
-    const more = { subpath: 'part/sub', writer: { uid: 1000, gid: 1000 }, mayRenameRecord: true }
+    const more = { subpath: 'part/sub', writer: { uid: 1000, gid: 1000 } }
     await seed(volume, { 'a/victim': '2', 'a/sub/victim': '2', file: '2' }, more)
     assert.deepEqual(read(outside), { victim: 'host', 'files.json': 'host', 'sub/victim': 'host' })
     assert.equal(fs.statSync(join(outside, 'sub')).uid, 0)
@@ -125,16 +125,15 @@ test("no link of a task is followed, also not in the place of the record, and no
   }
 })
 
-test("the record gets a random name once that is allowed, and stays root's", async () => {
+test("the record gets a random name, and stays root's", async () => {
   const volume = write({})
   const directory = join(volume, '.essaim')
   const writer = { uid: 1000, gid: 1000 }
   await seed(volume, { edited: '1' }, { writer })
-  assert.deepEqual(fs.readdirSync(directory), ['files.json'])
   write({ edited: 'task' }, volume)
   for (const version of ['1', '2']) {
     spawnSync('sh', ['-c', 'chown -R 1000 . && chmod -R 777 .essaim'], { cwd: volume })
-    await seed(volume, { edited: '1', version }, { writer, mayRenameRecord: version === '1' })
+    await seed(volume, { edited: '1', version }, { writer })
     const name = fs.readdirSync(directory).join()
     assert.match(name, /^files-[\w-]{36}\.json$/)
     assert.deepEqual([describeFile(directory), describeFile(join(directory, name))], ['0:0 755', '0:0 600'])

@@ -15,7 +15,6 @@ import {
 } from '../../../shared/access/index.ts'
 import { endsWithin } from '../../../shared/base/clock.ts'
 import { conflict, notFound } from '../../../shared/base/errors.ts'
-import { COMPOSE_RUN_LEVEL, requireLevel } from '../../../shared/base/feature-level.ts'
 import { newClusterObjectId } from '../../../shared/base/ids.ts'
 import { listSources } from '../../backup/restores.ts'
 import { actAs, callerIdOf } from '../../control/as-user.ts'
@@ -115,8 +114,6 @@ function createRun({ store, random }: RunParts, view: WriteView, request: Planne
   const deployer = findCaller(view, call)
   // Authorise first, because the other errors reveal the names of the stack's services.
   const account = deployer && requireEntryPermissions(deployer, stack).user
-  if (request.detachment)
-    requireLevel(view.cluster()?.featureLevel ?? 0, COMPOSE_RUN_LEVEL, 'a command can be detached')
   const { model, dependencies } = prepareModels({ view, random, stack }, request)
   const newIdentity = () => ({ id: newClusterObjectId(random), userId: callerIdOf(call), nowMs: store.clock.wallMs() })
   const add = ({ spec }: TaskModel, requested: Task): void => {

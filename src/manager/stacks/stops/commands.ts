@@ -60,7 +60,7 @@ export function planCommand(
  * @throws failed-precondition `anonymous-data`
  */
 function requireLastingData(view: ReadView, service: Service): void {
-  const keepsContainers = listLiveTasks(view, service).every((task) => canHalt(task, view.get('node', task.nodeId)))
+  const keepsContainers = listLiveTasks(view, service).every(canHalt)
   if (keepsContainers || service.spec === undefined) return
   const paths = listAdoptablePaths(view, service, service.spec)
   if (paths.length === 0) return

@@ -5,7 +5,6 @@ import type { StackActionReply, StackActionRequest } from '../../../../proto/gen
 import { requireEntryPermissions } from '../../../shared/access/index.ts'
 import type { StackAction } from '../../../shared/api-types/stops.ts'
 import { notFound } from '../../../shared/base/errors.ts'
-import { REPLICAS_LEVEL, requireLevel } from '../../../shared/base/feature-level.ts'
 import { newClusterObjectId } from '../../../shared/base/ids.ts'
 import type { Random } from '../../../shared/base/random.ts'
 import { actAs, callerIdOf } from '../../control/as-user.ts'
@@ -55,10 +54,9 @@ export function stopHandlers({ store, random }: { readonly store: Store; readonl
   }
 }
 
-/** @throws permission-denied `not-granted`; failed-precondition `feature-level`; conflict `release-in-progress` */
+/** @throws permission-denied `not-granted`; conflict `release-in-progress` */
 function requireAllowed(view: WriteView, stack: string, call: CallContext): void {
   const { user } = actAs(view, callerIdOf(call), [])
   if (user !== undefined) requireEntryPermissions({ user, facts: view, images: [] }, stack, 'stop or start')
-  requireLevel(view.cluster()?.featureLevel ?? 0, REPLICAS_LEVEL, 'services can be stopped and started')
   requireChangeable(view, stack)
 }

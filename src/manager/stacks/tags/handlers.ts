@@ -1,7 +1,6 @@
 /** The calls with which essaimd reads and pulls the versions of a stack's tags. */
 import type { Empty, GetRequest } from '../../../../proto/gen/control.ts'
 import type { PullRequest, StackVersions } from '../../../../proto/gen/tags.ts'
-import { requireLevel, STACK_TAGS_LEVEL } from '../../../shared/base/feature-level.ts'
 import type { CallContext } from '../../rpc/contract.ts'
 import type { Store } from '../../store/index.ts'
 import { requireDeployer } from '../releases/handlers.ts'
@@ -26,7 +25,6 @@ export function tagHandlers({ store }: { readonly store: Store }) {
       const pulled = versions.map((version) => ({ version, isPull: true }))
       await store.update((view) => {
         requireDeployer(view, { stack }, call)
-        requireLevel(view.cluster()?.featureLevel ?? 0, STACK_TAGS_LEVEL, 'images can be pulled without a deployment')
         recordVersions(view, stack, pulled)
       })
       return {}

@@ -3,7 +3,6 @@ import type { NewerImages } from '../../../../proto/gen/status.ts'
 import type { Clock } from '../../../shared/base/clock.ts'
 import { readDate, updatedDateOf } from '../../../shared/base/dates.ts'
 import { hasCode, messageOf } from '../../../shared/base/errors.ts'
-import { STACK_TAGS_LEVEL } from '../../../shared/base/feature-level.ts'
 import type { Logger } from '../../../shared/base/logger.ts'
 import { digestIn } from '../../../shared/releases/built-images.ts'
 import { tagIn } from '../../../shared/syntax/image-reference.ts'
@@ -29,10 +28,6 @@ const FIRST_DELAY_MS = 15 * 60_000
 
 const isTurnedOff = (view: ReadView): boolean => view.cluster()?.spec?.noImageCheck === true
 
-/** Below this level, the setting cannot be stored. */
-const mayCheck = (view: ReadView): boolean =>
-  !isTurnedOff(view) && (view.cluster()?.featureLevel ?? 0) >= STACK_TAGS_LEVEL
-
 export class TagLoop extends RoundLoop {
   readonly #components: TagLoopComponents
   /** By stack: the references whose tags point elsewhere. Only in memory, so a check writes nothing. */
@@ -47,7 +42,7 @@ export class TagLoop extends RoundLoop {
 
   /** Returns the outdated images that stacks still use. Only the leader knows any. */
   readonly listNewerImages = (view: ReadView): readonly NewerImages[] => {
-    if (!mayCheck(view)) return []
+    if (isTurnedOff(view)) return []
     return [...this.#outdated].flatMap(([stack, references]) => {
       const outdated = listUsedImages(view, stack).filter(({ reference }) => references.has(reference))
       if (outdated.length === 0) return []
@@ -95,7 +90,7 @@ export class TagLoop extends RoundLoop {
 
   /** Returns the outdated references. Stacks share no results, because each has its own logins. */
   async #checkStack(stack: string, signal: AbortSignal): Promise<readonly string[]> {
-    const used = this.#components.store.view((view) => (mayCheck(view) ? listUsedImages(view, stack) : []))
+    const used = this.#components.store.view((view) => (!isTurnedOff(view) ? listUsedImages(view, stack) : []))
     const outdated: string[] = []
     for (const [tag, images] of Map.groupBy(used, ({ reference }) => tagIn(reference))) {
       const login = images.find(({ registryAuth }) => registryAuth !== '')?.registryAuth ?? ''

@@ -81,7 +81,6 @@ async function convert(root: string, order: ProjectOrder): Promise<ReadProject> 
     digests: trees,
     isTracked: () => true,
     isLocal: () => false,
-    featureLevel: order.specs.FeatureLevel ?? 0,
   })
   const filled = withSeedFiles(
     withContexts(listed, (id) => trees.get(id) ?? ''),

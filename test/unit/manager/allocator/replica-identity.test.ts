@@ -15,7 +15,6 @@ import { describeSlotAddresses } from '../../../../src/manager/identity/index.ts
 import { newTask } from '../../../../src/manager/orchestrator/task-factory.ts'
 import { commitOperation } from '../../../../src/manager/volumes/operations.ts'
 import { HOSTNAMES_LABEL } from '../../../../src/shared/api-types/migration-labels.ts'
-import { REPLICAS_LEVEL } from '../../../../src/shared/base/feature-level.ts'
 import { systemRandom } from '../../../../src/shared/base/ids.ts'
 import { CONFINED_LABEL } from '../../../../src/shared/base/stack-labels.ts'
 import { call, serviceSpec, startCluster, type TestCluster } from '../control/cluster.ts'
@@ -37,7 +36,8 @@ async function write(change: Parameters<TestCluster['store']['update']>[0]): Pro
   await cluster.settle()
 }
 
-const setLevel = (featureLevel: number) => write((view) => view.update('cluster', { ...view.cluster()!, featureLevel }))
+/** Does what a release does to a service of Docker's client. */
+const convertService = () => write((view) => view.update('service', { ...readService(), behavesAsInCompose: true }))
 
 interface Options {
   readonly source?: string
@@ -87,7 +87,6 @@ function mayStart(task: Task): boolean {
 describe('the identity of a replica', () => {
   beforeEach(async () => {
     cluster = await startCluster()
-    await setLevel(REPLICAS_LEVEL)
     for (const id of ['n1', 'n2']) await cluster.addNode(makeNode(id))
     // Five addresses are free.
     const spec = NetworkSpec.fromPartial({
@@ -126,22 +125,6 @@ describe('the identity of a replica', () => {
     ])
   })
 
-  it('takes a new task to change the address on a worker of version 0.4.0', async () => {
-    await write((view) => {
-      const node = view.get('node', 'n2')!
-      view.update('node', { ...node, description: { ...node.description!, featureLevel: REPLICAS_LEVEL - 1 } })
-    })
-    await createService()
-    const old = await addTask('n1')
-    await write((view) => view.update('task', { ...read(old), desiredState: TaskState.SHUTDOWN }))
-    const prepared = await addTask('n2')
-    assert.equal(prepared.desiredState, TaskState.SHUTDOWN)
-    await report(prepared, TaskState.SHUTDOWN)
-    const successor = await addTask('n2')
-    assert.ok(mayStart(successor))
-    assert.notEqual(addressOf(successor), addressOf(old))
-  })
-
   for (const [what, fenced] of [
     ['keeps its address when the old node has locked the data, but not reported the stop', false],
     ['gets a new address when the data is replaced without the old node', true],
@@ -172,24 +155,22 @@ describe('the identity of a replica', () => {
     ['runs', TaskState.RUNNING],
     ['has crashed', TaskState.FAILED],
   ] as const)
-    it(`is inherited from a task of an earlier version that ${what}, and the hostname outlasts the service`, async () => {
-      await setLevel(REPLICAS_LEVEL - 1)
-      await createService()
+    it(`is inherited from a task without an identity that ${what}, and the hostname outlasts the service`, async () => {
+      await createService({ behavesAsInCompose: false })
       const old = await addTask('n1')
       await report(old, state)
       assert.deepEqual([old.hostname, readService().identities], [undefined, undefined])
-      await setLevel(REPLICAS_LEVEL)
+      await convertService()
       assert.equal(addressOf(await addTask('n1')), addressOf(old))
       await cluster.control.removeService({ reference: 'db', force: false }, call)
       await createService()
       assert.equal((await addTask('n1')).hostname, OLD_HOSTNAME)
     })
 
-  it('is inherited from a task that was assigned before the upgrade, and starts after it', async () => {
-    await setLevel(REPLICAS_LEVEL - 1)
-    await createService()
+  it('is inherited from a task that was assigned before the conversion, and starts after it', async () => {
+    await createService({ behavesAsInCompose: false })
     const old = await addTask('n1')
-    await setLevel(REPLICAS_LEVEL)
+    await convertService()
     await report(old, TaskState.RUNNING)
     assert.equal((await addTask('n1')).hostname, OLD_HOSTNAME)
   })

@@ -370,19 +370,6 @@ test('a replica starts again while its replacement cannot take over yet', async 
   assert(worker.containers.isRunning(taskId))
 })
 
-test('on a worker of version 0.4.0, a stop ends the task, and prepares the next one', async () => {
-  const scene = await deploy(shop())
-  const { worker, taskId } = findReplica(scene, 'shop_web')
-  await scene.write((view) => {
-    const node = view.get('node', worker.nodeId)!
-    view.update('node', { ...node, description: { ...node.description!, featureLevel: 10 } })
-  })
-  await act(scene, 'stop', 'web')
-  assert.deepEqual([stateOf(scene, 'shop_web')?.State, scene.running('shop_web')], ['stopped', []])
-  await act(scene, 'start')
-  assert.notEqual(findReplica(scene, 'shop_web').taskId, taskId)
-})
-
 test('a worker cannot keep a server down by calling its run the final one', async () => {
   const scene = await deploy(shop())
   const { worker, taskId } = findReplica(scene, 'shop_web')

@@ -4,7 +4,7 @@ import { test } from 'node:test'
 import { Cluster, Service, StackTags } from '../../../../proto/gen/objects.ts'
 import { TagLoop } from '../../../../src/manager/stacks/tags/index.ts'
 import { unavailable } from '../../../../src/shared/base/errors.ts'
-import { STACK_TAGS_LEVEL } from '../../../../src/shared/base/feature-level.ts'
+import { FEATURE_LEVEL } from '../../../../src/shared/base/feature-level.ts'
 import { silentLogger } from '../../../../src/shared/base/logger.ts'
 import { IMAGE_LABEL } from '../../../../src/shared/base/stack-labels.ts'
 import { digestIn } from '../../../../src/shared/releases/built-images.ts'
@@ -24,7 +24,7 @@ const { services: SERVICES } = toDesired({
 async function start(cluster: Parameters<typeof Cluster.fromPartial>[0] = {}) {
   const { store, clock } = new Leader()
   await store.update((view) => {
-    view.create('cluster', Cluster.fromPartial({ id: 'c', featureLevel: STACK_TAGS_LEVEL, ...cluster }))
+    view.create('cluster', Cluster.fromPartial({ id: 'c', featureLevel: FEATURE_LEVEL, ...cluster }))
     for (const { name, spec } of SERVICES) view.create('service', { ...Service.create({ id: name }), spec })
     for (const id of ['shop', 'typo']) view.create('stackTags', StackTags.fromPartial({ id, records: [{}] }))
   })
@@ -61,16 +61,12 @@ test('the leader asks for each tag once a day, and keeps its result while the re
   assert.deepEqual(leader.listNewer(), ['app:1'])
 })
 
-for (const [when, cluster] of [
-  ['if the check is off', { spec: { noImageCheck: true } }],
-  ['before an upgrade has ended', { featureLevel: STACK_TAGS_LEVEL - 1 }],
-] as const)
-  test(`no registry is asked ${when}, but the pull of a stack that was never deployed expires`, async () => {
-    await using leader = await start(cluster)
-    const listStacks = () => leader.store.view((view) => [...view.list('stackTags')].map(({ id }) => id))
-    await leader.passHours(23)
-    assert.deepEqual(listStacks(), ['shop', 'typo'])
-    await leader.passHours(48)
-    assert.deepEqual(listStacks(), ['shop'])
-    assert.deepEqual(leader.registry.requests, [])
-  })
+test('no registry is asked if the check is off, but the pull of a stack that was never deployed expires', async () => {
+  await using leader = await start({ spec: { noImageCheck: true } })
+  const listStacks = () => leader.store.view((view) => [...view.list('stackTags')].map(({ id }) => id))
+  await leader.passHours(23)
+  assert.deepEqual(listStacks(), ['shop', 'typo'])
+  await leader.passHours(48)
+  assert.deepEqual(listStacks(), ['shop'])
+  assert.deepEqual(leader.registry.requests, [])
+})

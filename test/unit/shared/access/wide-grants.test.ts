@@ -7,7 +7,6 @@ import { ProblemsRequest, type ProblemList } from '../../../../proto/gen/status.
 import { containerOf } from '../../../../src/manager/service-state.ts'
 import { withContainer } from '../../../../src/manager/stacks/releases/model/specs.ts'
 import { findAccount, formatOptions, listGrants } from '../../../../src/shared/access/index.ts'
-import { NARROW_GRANTS_LEVEL } from '../../../../src/shared/base/feature-level.ts'
 import { beginGrantReviews } from '../../../../src/manager/grant-reviews.ts'
 import type { ServiceSketch } from '../../../sim/release-scene.ts'
 import { grant, Team, toChangedRequest, type Lists } from './team.ts'
@@ -116,15 +115,6 @@ test('a loopback port and a read-only volume stay so', async () => {
   const seeded = { ...READS_MEDIA.mount, volume: { seed: { image: 'app:2' } } }
   await assert.rejects(planAsDeployer(team, { mount: seeded }), /may not write to the volume media/)
   assert.equal(containerOf(team.scene.service('shop_web')?.spec)?.mounts[0]?.volume?.noCopy, true)
-})
-
-test('until the upgrade is finished, a loopback port and a read-only volume need a wide grant', async () => {
-  const team = await startWith({ port: 5000, address: '127.0.0.1', ...READS_MEDIA })
-  await team.scene.write((view) =>
-    view.update('cluster', { ...view.cluster()!, featureLevel: NARROW_GRANTS_LEVEL - 1 }),
-  )
-  await assert.rejects(team.add('ann'), /which it mounts read-only\n.*and not only on 127.0.0.1/)
-  await assert.rejects(grant(team.scene, { Volumes: ['media:ro'] }), { code: 'feature-level' })
 })
 
 test('the status asks for a review of each wide grant from before the upgrade, until an admin decides', async () => {

@@ -5,7 +5,6 @@ import type { Service, ServiceSpec, TagRecord, TagVersion } from '../../../../..
 import type { FoundVersion, StackVersion } from '../../../../../proto/gen/tags.ts'
 import { imagesIn, nameOf } from '../../../../shared/access/index.ts'
 import { MAX_RELEASE_SERVICES } from '../../../../shared/api-types/releases.ts'
-import { STACK_TAGS_LEVEL } from '../../../../shared/base/feature-level.ts'
 import { IMAGE_LABEL } from '../../../../shared/base/stack-labels.ts'
 import { digestIn } from '../../../../shared/releases/built-images.ts'
 import { hasData } from '../../../../shared/service-spec/service-data.ts'
@@ -111,9 +110,9 @@ export function listStackVersions(view: ReadView, stack: string): readonly Stack
   return [...readStates(view, stack).values()].map(chooseVersion)
 }
 
-/** Records pulled versions, and the first version of new tags. Does nothing below `STACK_TAGS_LEVEL`. */
+/** Records pulled versions, and the first version of new tags. */
 export function recordVersions(view: WriteView, stack: string, found: readonly FoundVersion[]): void {
-  if (found.length === 0 || (view.cluster()?.featureLevel ?? 0) < STACK_TAGS_LEVEL) return
+  if (found.length === 0) return
   const states = readStates(view, stack)
   const lastRelease = listCompleteReleases(view, stack)[0]?.number ?? 0
   const byTag = new Map(found.map((each) => [tagOf(each.version), each]))

@@ -11,12 +11,11 @@ import { refusal, withConstraintOf } from '../../../../shared/access/index.ts'
 import { notImplemented } from '../../../../shared/base/errors.ts'
 import { newClusterObjectId } from '../../../../shared/base/ids.ts'
 import type { Random } from '../../../../shared/base/random.ts'
-import { REPLICAS_LEVEL } from '../../../../shared/base/feature-level.ts'
 import { actAs, type Actor } from '../../../control/as-user.ts'
 import { find } from '../../../control/references.ts'
 import { addService, changeService, loginFor } from '../../../control/services.ts'
 import { validateServiceSpec } from '../../../control/validate/service.ts'
-import { containerOf, withComposeKeys } from '../../../service-state.ts'
+import { containerOf } from '../../../service-state.ts'
 import { removeService, type SpecChange } from '../../../service-versions.ts'
 import type { WriteView } from '../../../store/index.ts'
 import { isSetup, findChosenCondition } from '../../../task-rules/setup.ts'
@@ -79,9 +78,8 @@ export function deployService(
   const { view, stack } = writer
   const actor = actorOf(writer, images)
   const found = findService(view, stack, entry.name)
-  const storesKeys = (view.cluster()?.featureLevel ?? 0) >= REPLICAS_LEVEL
   const sent = withOwnersLogin(writer, entry.spec, entry.preStartOf)
-  const spec = actor.claimService(storesKeys ? sent : withComposeKeys(sent, undefined), found?.id)
+  const spec = actor.claimService(sent, found?.id)
   validateServiceSpec(spec)
   if (found && becomesJob(found.spec, spec)) removeService(actor.view, found.id)
   const current = found && view.get('service', found.id)

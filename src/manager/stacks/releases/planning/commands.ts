@@ -6,7 +6,6 @@ import { ReleaseService, ServiceSpec, TaskSpec, type ReleaseContent } from '../.
 import type { DesiredStack } from '../../../../../proto/gen/releases.ts'
 import { imagesIn } from '../../../../shared/access/index.ts'
 import { invalidArgument } from '../../../../shared/base/errors.ts'
-import { COMPOSE_RUN_LEVEL, requireLevel } from '../../../../shared/base/feature-level.ts'
 import { isPlaceholder } from '../../../../shared/releases/built-images.ts'
 import { fitName } from '../../../../shared/releases/fit-name.ts'
 import { withAnonymousVolumes } from '../../../../shared/service-spec/slot-volumes.ts'
@@ -33,7 +32,6 @@ const KEPT_LABEL = /^(com\.docker\.stack\.|essaim\.(volume\.|database\.|restore-
 export function planCommand(draft: Draft, desired: DesiredStack): DesiredStack {
   const { run, services } = desired
   if (run === undefined) return desired
-  requireLevel(draft.writer.view.cluster()?.featureLevel ?? 0, COMPOSE_RUN_LEVEL, '"compose run" works')
   const own = services.find(({ name, preStartOf }) => name === run && preStartOf === '')
   if (own === undefined || !desired.isPartial || desired.prune || desired.dataFrom !== '')
     throw invalidArgument(

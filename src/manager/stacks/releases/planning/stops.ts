@@ -1,6 +1,5 @@
 /** Plans which services a release starts or restarts although their specs may be unchanged. */
 import type { ReleaseService } from '../../../../../proto/gen/objects.ts'
-import { REPLICAS_LEVEL } from '../../../../shared/base/feature-level.ts'
 import { hasDisplacedSeeds } from '../model/commands.ts'
 import { findService } from '../model/records.ts'
 import { runsOnce } from '../model/specs.ts'
@@ -17,8 +16,6 @@ export function planStart<Entry extends ReleaseService>(
   replaced: ReadonlySet<string>,
 ): Entry {
   const { view, stack } = draft.writer
-  if ((view.cluster()?.featureLevel ?? 0) < REPLICAS_LEVEL)
-    return { ...entry, dependsOn: entry.dependsOn.map((need) => ({ ...need, restart: undefined })) }
   const current = findService(view, stack, entry.name)
   const keepsRunning = current !== undefined && current.jobStatus === undefined && current.setup?.isDone !== true
   const hasReplacedDependency = entry.dependsOn.some(

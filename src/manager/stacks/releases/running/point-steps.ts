@@ -14,7 +14,6 @@ import {
   type Volume,
 } from '../../../../../proto/gen/objects.ts'
 import { formatLoss } from '../../../../shared/api-types/volume-history.ts'
-import { SLOW_POINTS_LEVEL } from '../../../../shared/base/feature-level.ts'
 import { endPointOrder, followPoint, holdsStart, listMigrationRuns, orderPoint } from '../../../volumes/index.ts'
 import { imageOf } from '../model/databases.ts'
 import { BEST_EFFORT_LIMITS } from '../planning/code-points.ts'
@@ -87,8 +86,7 @@ function awaitCodePoints(run: Run): StepResult | undefined {
     const { kind, limitMs } = chooseTimeout(run, planned)
     if (run.nowMs - bestEffort.dueAtMs <= limitMs) continue
     recordFailure(run, planned, `its node did not make it within ${limitMs / 1_000} s`)
-    if (kind === 'upgrade' && (run.view.cluster()?.featureLevel ?? 0) >= SLOW_POINTS_LEVEL)
-      change(run, planned, { bestEffort: { ...bestEffort, wasTooSlow: true } })
+    if (kind === 'upgrade') change(run, planned, { bestEffort: { ...bestEffort, wasTooSlow: true } })
     endPointOrder(run.view, [volumeId], id)
   }
   const open = run.release.points.filter((each) => each.bestEffort && isOpen(each))

@@ -3,7 +3,6 @@
  * change for years, and needs its identity and its stops most.
  */
 import type { Service } from '../../../../../proto/gen/objects.ts'
-import { REPLICAS_LEVEL } from '../../../../shared/base/feature-level.ts'
 import { listRoutedPorts, listTargetPorts } from '../../../../shared/http-routes/index.ts'
 import { containerOf } from '../../../service-state.ts'
 import { amend } from '../model/writes.ts'
@@ -11,7 +10,6 @@ import type { Run } from '../run.ts'
 
 /** Converts one service, without a restart. Returns false if none is left. Call it when the release has succeeded. */
 export function convertUnchangedService(run: Run): boolean {
-  if ((run.view.cluster()?.featureLevel ?? 0) < REPLICAS_LEVEL) return false
   const deployed = run.content.services.filter(({ isLeftover }) => !isLeftover)
   const services = deployed.flatMap(({ name, spec }) => (spec && run.serviceOf(name)) ?? [])
   const service = services.find(mayConvert)

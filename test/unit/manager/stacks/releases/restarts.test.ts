@@ -62,21 +62,6 @@ test('a node restarts a crashed container in its task, and reports the exit', as
   assert.deepEqual([scene.starts.length, countTasks(scene)], [2, 1])
 })
 
-test('a task that already runs is restarted in place once the cluster has reached the feature level', async () => {
-  const scene = await withWeb()
-  const setLevel = (featureLevel: number) =>
-    scene.write((view) => view.update('cluster', { ...view.cluster()!, featureLevel }))
-  await setLevel(10)
-  await scene.deploy({ services: { web: { image: 'app:2' } } })
-  const before = newestTask(scene)
-  assert.deepEqual([before.supervision, before.status?.process], [undefined, undefined])
-  await setLevel(11)
-  await scene.run(1_000)
-  assert.equal(newestTask(scene).status?.appliedAtMs, before.status?.appliedAtMs)
-  await crash(scene)
-  assert.deepEqual([newestTask(scene).id, scene.listRunning()], [before.id, ['shop_web app:2']])
-})
-
 test('a task that fits on no other node stops for a planned reboot, and keeps its container', async () => {
   const scene = await withWeb()
   const { id, nodeId } = newestTask(scene)
