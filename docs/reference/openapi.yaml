@@ -4389,6 +4389,23 @@ components:
         - Problem
         - Warnings
       description: A middleware, router or other part of Traefik's configuration. `GET /http/import` lists them.
+    KeptEnvFiles:
+      type: object
+      properties:
+        Defaults:
+          type: array
+          items:
+            $ref: "#/components/schemas/VariableFile"
+          description: The files for `${NAME}`.
+        EnvFiles:
+          type: array
+          items:
+            $ref: "#/components/schemas/VariableFile"
+          description: The files of `env_file`.
+      required:
+        - Defaults
+        - EnvFiles
+      description: The lines of untracked env files that the running release uses. They stand in for a file that a client lacks.
     KeyLink:
       type: object
       properties:
@@ -5576,6 +5593,9 @@ components:
             type: boolean
         VariableUsage:
           $ref: "#/components/schemas/VariableUsage"
+        KeptEnvFiles:
+          description: Only for the release that runs.
+          $ref: "#/components/schemas/KeptEnvFiles"
         Project:
           description: Only if the release came from a client's directory.
           $ref: "#/components/schemas/ProjectTraits"
@@ -7071,6 +7091,8 @@ components:
         VariableUsage:
           description: That of the release that runs, if it has recorded one.
           $ref: "#/components/schemas/VariableUsage"
+        KeptEnvFiles:
+          $ref: "#/components/schemas/KeptEnvFiles"
         Commit:
           description: That of the newest complete release that has one.
           type: string

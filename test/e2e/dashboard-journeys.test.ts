@@ -158,11 +158,9 @@ test('a deployer pastes a Compose file, corrects its mistakes, sees what would c
   )
 })
 
-test("the editor opens with the stack's file, asks for its variables, and names the field that a dropped file changes", async () => {
+test("the editor opens with the stack's file, keeps its variables, and names the field that a dropped file changes", async () => {
   const page = await visit('deployer', 'stacks/shop?tab=deploy')
   await see(page.locator('.editor'), 'replicas: 2')
-  await see(page, /variable TOKEN is not set/)
-  await page.getByLabel('Variables').fill('TOKEN=hunter2')
   await click(page, 'button', 'Show what would change')
   await see(page, 'Nothing would change')
   await click(page, 'button', 'Cancel')

@@ -55,8 +55,6 @@ async function readEnd(terminal: Terminal, status: number): Promise<string> {
 
 test('a release leaves one line for each step, folds the log of its build, and ends with verdict and address', async () => {
   using terminal = deploy(`RUN ${HOSTILE}; echo compiling; sleep 3`)
-  assert.match(await terminal.until(/y\/N/), /Check API: a value with localhost/)
-  terminal.type('y\n')
   const text = await readEnd(terminal, 0)
   assert.match(terminal.shown, /compiling/)
   assert.match(terminal.shown, STYLE)

@@ -35,12 +35,14 @@ before(async () => {
 })
 after(() => scene[Symbol.asyncDispose]())
 
-test('the first deployment offers to store local values, and a colleague then needs no env file', async () => {
-  assert.match(
-    await run(`cd mine; ${atTerminal('y', 'essaim stack deploy shop')}`),
-    /TOKEN \(\.env\); KEY \(\.env.production\)[^]*now keeps/,
-  )
-  assert.equal(await run('cd old; essaim stack deploy shop'), 'Nothing to change in shop.')
+test('an edit of an env file arrives, and a colleague needs no copy of the file', async () => {
+  const deployAtTerminal = () => run(`cd mine; ${atTerminal('y', 'essaim stack deploy shop')}`)
+  await run('cd mine; echo KEY=leaked >.env.production')
+  assert.doesNotMatch(await deployAtTerminal(), /y\/N/)
+  await run('cd mine; echo KEY=k1 >.env.production')
+  assert.match(await deployAtTerminal(), /KEY \(\.env.production\)[^]*y\/N/)
+  assert.equal(await readState(), 'one k1 t1')
+  assert.match(await run('cd old; essaim stack deploy shop'), /\.env is missing here[^]*Nothing to change in shop\.$/)
   await run('echo DEBUG=1 >old/.env.production')
   assert.deepEqual(await listQuestions('old'), ['local-variables'])
   await run('rm old/.env.production')
@@ -77,7 +79,7 @@ test('a Traefik that the project builds is named with its settings', async () =>
 test('a variable is applied without a checkout, and a rollback keeps it', async () => {
   assert.doesNotMatch(await run('essaim stack env set --apply shop KEY=k2 TOKEN=t2'), /Build/)
   assert.equal(await readState(), 'two k2 t2')
-  assert.match(await run('essaim stack rollback shop 1'), /keep their current values: KEY/)
+  assert.match(await run('essaim stack rollback shop 2'), /keep their current values: KEY/)
   assert.equal(await readState(), 'one k2 t2')
 })
 
@@ -94,7 +96,7 @@ test('the dashboard changes and applies a variable', async () => {
   assert.deepEqual(await findViolations(page), [])
   await press('Apply to the services')
   await press('Apply')
-  await page.getByRole('row', { name: /Release 5.*Complete.*\(Ada\).*variables: web/ }).waitFor()
+  await page.getByRole('row', { name: /Release 6.*Complete.*\(Ada\).*variables: web/ }).waitFor()
   assert.equal(await readState(), 'one k3 t2')
   assert.deepEqual(browser.faults, [])
 })
@@ -105,6 +107,15 @@ test('stack rm asks at a terminal', async () => {
     /Remove shop_web[^]*Nothing was removed/,
   )
   assert.match(await run(atTerminal('y', 'essaim stack rm shop')), /Removing service shop_web/)
+})
+
+test('a stack that begins to follow its repository keeps the values of its untracked .env', async () => {
+  const web = { image: 'base:1', scale: 0, environment: { KEY: '${KEY:-dev}' }, hostname: 'one' }
+  scene.commit('kept', { 'compose.yaml': JSON.stringify({ services: { web } }) })
+  await run(`git clone -q kept.git kept; cd kept; echo KEY=live >.env; essaim compose up -d; cd ..
+    essaim stack grant kept --image base; essaim stack deploy ${scene.flags('kept')} kept`)
+  await scene.push('kept', { 'compose.yaml': JSON.stringify({ services: { web: { ...web, hostname: 'two' } } }) })
+  assert.match(await run('docker service inspect kept_web'), /^(?=.*"Hostname": "two")(?=.*"KEY=live")(?!.*KEY=dev)/s)
 })
 
 test('neither a variable nor a commit sends a route to a closed port without consent', async () => {

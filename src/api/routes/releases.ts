@@ -85,7 +85,7 @@ export async function readSpecs(
       readReply<ReleaseContent>(control.getReleaseContent({ ...selector, number }, signal)),
     ),
   )
-  const { VariableUsage } = contents[kept.findIndex(({ State }) => State === 'complete')] ?? {}
+  const { VariableUsage, KeptEnvFiles } = contents[kept.findIndex(({ State }) => State === 'complete')] ?? {}
   const { Commit } = kept.find((each) => each.State === 'complete' && each.Commit !== undefined) ?? {}
   const { Project } = contents.find((content, index) => kept[index]?.State === 'complete' && content.Project) ?? {}
   const names = [...new Set(volumes.flatMap(({ volume }) => (volume?.removing === false ? volume.name : [])))]
@@ -100,6 +100,7 @@ export async function readSpecs(
     EarlierSpecs: contents.flatMap(({ Specs }) => Specs),
     WholeContexts: listWholeContexts(ownContents),
     ...(VariableUsage && { VariableUsage }),
+    ...(KeptEnvFiles && { KeptEnvFiles }),
     ...(Commit !== undefined && { Commit }),
     ...(Project && { Project }),
     Volumes: names,

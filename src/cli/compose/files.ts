@@ -46,5 +46,6 @@ export async function loadForStack(
     readStackVariables(cli, stack),
   ])
   const delegation = Delegated === true ? toDelegation(specs.Specs) : undefined
-  return { file: loadComposeFiles(source.paths, { ...source, stack, stackVariables, delegation }), specs }
+  const loading = { ...source, stack, stackVariables, keptEnvFiles: specs.KeptEnvFiles, delegation }
+  return { file: loadComposeFiles(source.paths, loading), specs }
 }

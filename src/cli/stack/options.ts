@@ -35,7 +35,7 @@ export const UNTRACKED: OptionSpec = {
 
 export const STORE_VARIABLES: OptionSpec = {
   flags: '--store-variables',
-  help: 'Keep the values of env files that are not in git in the cluster (Essaim only)',
+  help: 'Store the values of untracked env files, unless the stack has stored them already (Essaim only)',
 }
 
 export const REGISTRY_AUTH: OptionSpec = {

@@ -1,8 +1,7 @@
 /** Reads the Compose project on this machine, and turns it into the request for a release. */
 import type { ApplyRequest, ReleaseRequest } from '../../shared/api-types/releases.ts'
-import { formatFileKeys, warnOfLocalhost, type PendingSettings } from '../../shared/api-types/stack-variables.ts'
+import type { PendingSettings } from '../../shared/api-types/stack-variables.ts'
 import { listImages } from '../../shared/compose/specs.ts'
-import { LOCAL_VARIABLES } from '../../shared/releases/consent.ts'
 import { formatSize } from '../../shared/base/units.ts'
 import { loadComposeFiles, type ComposeFile, type Variables } from '../../shared/compose/load.ts'
 import { findNeededOverride, type NeededOverride } from '../../shared/compose/override.ts'
@@ -14,7 +13,6 @@ import { toDelegation } from '../../shared/compose/stored-values.ts'
 import { toApplication } from '../../shared/compose/variables/settings.ts'
 import { assessEffects } from '../../shared/risks/index.ts'
 import type { Cli, OptionValues } from '../command.ts'
-import { confirmed } from '../confirm.ts'
 import { toLines } from '../output/releases.ts'
 import { registryAuthOf } from '../registry-auth.ts'
 import { describeCheckout, findLocalFiles } from './checkout.ts'
@@ -48,7 +46,7 @@ export interface ProjectScope extends ServiceSelection {
 const UPLOAD_REPORT_MS = 2_000
 
 /**
- * @param asks whether it may offer to store the values of local files
+ * @param asks whether it may ask what to do with the untracked files of a directory
  * @param source by default, the files of the option `composeFile`
  * @throws invalid-argument `compose-file`
  */
@@ -66,11 +64,10 @@ export async function readProject(
     source ?? readSource(cli, options['composeFile'] as string[] | undefined),
   ])
   const delegation = Delegated === true ? toDelegation(specs.Specs) : undefined
-  const loading = { ...local, stackVariables, stack, delegation }
+  const loading = { ...local, stackVariables, keptEnvFiles: specs.KeptEnvFiles, stack, delegation }
   const loaded = editProject(loadComposeFiles(paths, loading), scope)
   if (typeof options['dataFrom'] === 'string') await warnOfVariables(cli, options['dataFrom'], stack, stackVariables)
   const [checkout, localFiles] = await Promise.all([describeCheckout(loaded, specs.Commit), findLocalFiles(loaded)])
-  const given = (options['confirm'] as string[] | undefined) ?? []
   const { isTracked, findRepository } = await TrackedFiles.read(loaded.directory, listMountedDirectories(loaded))
   const known = {
     stack,
@@ -80,12 +77,9 @@ export async function readProject(
     findRepository,
   }
   const input = { ...known, untracked: await chooseUntracked(cli, loaded, asks ? known : undefined, options) }
-  const mayOffer = asks && cli.stdin.isTTY && specs.Specs.length === 0 && !given.includes(LOCAL_VARIABLES)
-  if (options['storeVariables'] === true && Object.keys(stackVariables).length > 0)
-    cli.stderr.write(`--store-variables replaces no variable that ${stack} has already; "essaim stack env set" does\n`)
-  const mayStore = mayOffer || options['storeVariables'] === true
-  const newVariables = mayStore ? await chooseNewVariables(cli, toRelease(loaded, input), options) : {}
-  const file = mayStore
+  const stores = options['storeVariables'] === true
+  const newVariables = stores ? toRelease(loaded, input).localValues : {}
+  const file = stores
     ? editProject(
         loadComposeFiles(paths, { ...loading, stackVariables: { ...stackVariables, ...newVariables } }),
         scope,
@@ -152,23 +146,6 @@ export async function convertSettings(
     ...(options['withRegistryAuth'] === true && { RegistryAuth: findLogins(cli, request.Services ?? []) }),
     ResolveImage: options['resolveImage'] as NonNullable<ReleaseRequest['ResolveImage']>,
   }
-}
-
-async function chooseNewVariables(
-  cli: Cli,
-  { request, localValues }: ProjectRelease,
-  options: OptionValues,
-): Promise<Variables> {
-  const keys = Object.keys(request.Variables?.Local ?? {})
-  if (keys.length === 0 || options['storeVariables'] === true) return localValues
-  cli.stderr.write(
-    toLines([
-      `These values come from files that are not in git: ${formatFileKeys(keys)}`,
-      ...warnOfLocalhost(localValues),
-    ]),
-  )
-  const question = "Are they right for this stack, and should the cluster keep them for everybody's deployments?"
-  return (await confirmed(cli, question)) ? localValues : {}
 }
 
 /** A copied database keeps its password, which is often a variable of the other stack. */

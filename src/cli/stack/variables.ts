@@ -31,5 +31,5 @@ export async function storeVariables(
   } catch (error) {
     throw withSubject('the release continues, but its variables were not stored', error)
   }
-  cli.stderr.write(toLines([`The cluster now keeps these variables of ${stack}: ${formatNames(keys)}`]))
+  cli.stderr.write(toLines([`${stack} now stores these variables, which override your env files: ${formatNames(keys)}`]))
 }

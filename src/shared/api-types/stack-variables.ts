@@ -89,15 +89,3 @@ export function formatFileKeys(keys: readonly string[]): string {
   const byFile = Map.groupBy(keys.map(parseKey), ({ file }) => file)
   return [...byFile].map(([file, own]) => `${formatNames(own.map(({ name }) => name))} (${file})`).join('; ')
 }
-
-const LOCALHOST = /(?<![\w.-])(localhost|127(\.\d+){3})(?![\w.-])|\[::1\]/i
-
-/**
- * Returns a warning that names the variables whose values contain `localhost`, if there are any.
- * @param values by their keys
- */
-export function warnOfLocalhost(values: Variables): readonly string[] {
-  const names = Object.entries(values).flatMap(([key, value]) => (LOCALHOST.test(value) ? parseKey(key).name : []))
-  if (names.length === 0) return []
-  return [`Check ${formatNames([...new Set(names)])}: a value with localhost is usually for development.`]
-}

@@ -4,6 +4,7 @@
  *
  * Follows compose-spec: 13-merge.md, 14-include.md, 05-services.md (extends).
  */
+import type { KeptEnvFiles } from '../api-types/stack-variables.ts'
 import { resolvePath } from '../base/clean-path.ts'
 import { EssaimError, invalidArgument } from '../base/errors.ts'
 import { readDocument, type ComposeDocument } from './document.ts'
@@ -21,6 +22,7 @@ import { isRecord } from './shapes.ts'
 import { checkStoredProfiles, checkStoredValues, unlessRequired, type Delegation } from './stored-values.ts'
 import { parseList, parseText, tree } from './values.ts'
 import { toGeneralVariables } from './variables/expand.ts'
+import { checkKeptLines, findKeptLines, listDefaultFiles } from './variables/kept-files.ts'
 
 /** Compose files that are merged, but not yet parsed. */
 export interface MergedFiles {
@@ -33,9 +35,10 @@ export interface MergedFiles {
   /** By their keys. */
   readonly stackVariables: Variables
   readonly shell: Environment
+  readonly keptEnvFiles?: KeptEnvFiles | undefined
   /**
    * The lines of the files that give values to `${NAME}`, by their absolute paths: `.env`, and the env files of
-   * `include`.
+   * `include`. A missing file has the lines that the cluster keeps.
    */
   readonly defaults: ReadonlyMap<string, readonly EnvLine[]>
   /** Reads the files again, with the variables at some paths as they were written. */
@@ -57,6 +60,8 @@ export type Variables = Readonly<Record<string, string>>
 export interface ComposeLoadOptions extends SearchOptions {
   /** The variables that the cluster keeps for the stack. Nothing overrides them. */
   readonly stackVariables?: Variables
+  /** They stand in for the env files that are missing here. */
+  readonly keptEnvFiles?: KeptEnvFiles | undefined
   /** The name of the stack, which is the default of `COMPOSE_PROJECT_NAME`. */
   readonly stack?: string
   /** Present if the stack is delegated, which limits what its variables may choose. */
@@ -93,19 +98,21 @@ export function parseMergedFiles(merged: MergedFiles): ComposeFile {
  */
 export function mergeComposeFiles(named: readonly string[], options: ComposeLoadOptions): MergedFiles {
   const { files, notes } = named.length > 0 ? { files: named, notes: [] } : findComposeFiles(options)
-  const { stackVariables = {}, fileFlag = '-c' } = options
+  const { stackVariables = {}, keptEnvFiles, fileFlag = '-c' } = options
   const directory = withMemory(options.directory)
   const { workingDir, envFiles } = locateProject(files, { ...options, directory })
   const defaults = new Map<string, readonly EnvLine[]>()
   const shell = withProjectName({ ...options, directory }, envFiles)
   const outer = { ...shell, ...toGeneralVariables(stackVariables) }
-  const environment = withEnvFiles({ directory, defaults, environment: outer }, workingDir, envFiles)
+  const findKept = (path: string) => findKeptLines(keptEnvFiles?.Defaults, workingDir, path)
+  const reading = { directory, defaults, findKept }
+  const environment = withEnvFiles({ ...reading, environment: outer }, workingDir, options.envFiles && envFiles)
   const origins: Origin[] = []
   // A variable of the stack names a directory of the nodes on purpose.
   const projectDir = Object.hasOwn(stackVariables, 'PWD') ? undefined : workingDir
   const storedValues = new Set<string>()
   const limits = { own: toOwnEnvironment({ ...options, directory, own: shell }, workingDir, envFiles), storedValues }
-  const loading = { ...options, ...limits, directory, defaults, environment, workingDir, projectDir, depth: 0, origins }
+  const loading = { ...options, ...limits, ...reading, environment, workingDir, projectDir, depth: 0, origins }
   const whole = withoutDottedNames(withoutIncludes(loadTogether(files, loading)))
   checkJobsStayApart(whole, origins)
   if (options.delegation) checkStoredProfiles(whole, loading)
@@ -120,19 +127,22 @@ export function mergeComposeFiles(named: readonly string[], options: ComposeLoad
   const passedOver = isPassedOver
     ? [`only the shell's COMPOSE_FILE is used, and not that of .env or the stack; name those files with ${fileFlag}`]
     : []
-  const warnings = [...notes, ...passedOver, ...listVariableWarnings(origins, options)]
-  return {
+  const warnings = [...notes, ...passedOver, ...listUnsetWarnings(origins)]
+  const merged = {
     directory: { ...directory, workingDir },
     tree: whole,
     environment,
     stackVariables,
     shell,
+    keptEnvFiles,
     defaults,
     readTemplates,
     ...(options.delegation && { storedValues }),
     origins,
     warnings,
   }
+  if (options.delegation) checkKeptLines(merged, listDefaultFiles(merged))
+  return merged
 }
 
 /**
@@ -175,39 +185,35 @@ export function toComposeFile(project: ComposeProject): ComposeFile {
   }
 }
 
-function listVariableWarnings(origins: readonly Origin[], options: ComposeLoadOptions): readonly string[] {
+function listUnsetWarnings(origins: readonly Origin[]): readonly string[] {
   const unset = new Map(origins.flatMap(({ document }) => [...document.unset]))
-  const hidden = Object.entries(options.stackVariables ?? {}).filter(
-    ([name, value]) => (valueOf(options.environment, name) ?? value) !== value,
-  )
-  return [
-    ...[...unset].map(([name, where]) => `${where}: the variable ${name} is not set, and becomes empty`),
-    ...hidden.map(([name]) => `the stack has its own variable ${name}, so the value of your shell is not used`),
-  ]
+  return [...unset].map(([name, where]) => `${where}: the variable ${name} is not set, and becomes empty`)
 }
 
 /**
  * Adds the variables of files to the environment, whose own variables take precedence.
  *
- * @param paths by default `.env` in `workingDir`, if it exists
+ * @param paths by default `.env` in `workingDir`, if it exists or is kept
  */
 export function withEnvFiles(
-  { directory, environment, defaults }: Pick<Loading, 'directory' | 'environment' | 'defaults'>,
+  { directory, environment, defaults, findKept }: Pick<Loading, 'directory' | 'environment' | 'defaults' | 'findKept'>,
   workingDir: string,
   paths?: readonly string[],
 ): Environment {
-  const files = paths ?? [resolvePath(workingDir, '.env')].filter((path) => directory.read(path) !== undefined)
+  const exists = (path: string): boolean => directory.read(path) !== undefined
+  const files = paths ?? [resolvePath(workingDir, '.env')].filter((path) => exists(path) || findKept?.(path))
   const fromFiles: Record<string, string> = {}
   const lookup = (name: string): string | undefined => valueOf(environment, name) ?? valueOf(fromFiles, name)
   for (const path of files) {
-    const lines = parseEnvLines(readText(directory, path), path)
+    const kept = exists(path) ? undefined : findKept?.(path)
+    const lines = kept ?? parseEnvLines(readText(directory, path), path)
     defaults.set(path, lines)
     Object.assign(fromFiles, Object.fromEntries(expandLines(lines, lookup, {})))
   }
   return { ...fromFiles, ...environment }
 }
 
-/** As `withEnvFiles`, but without the variables of a delegated stack. */
+/** As `withEnvFiles`, but without the variables and the kept files of a delegated stack. */
 function toOwnEnvironment(
   { directory, own, delegation }: Pick<Loading, 'directory' | 'own' | 'delegation'>,
   workingDir: string,
@@ -228,6 +234,8 @@ interface Loading extends ComposeLoadOptions {
   /** Collects the files that are read. */
   readonly origins: Origin[]
   readonly defaults: Map<string, readonly EnvLine[]>
+  /** Returns the lines that the cluster keeps for the env file at an absolute path. */
+  readonly findKept?: (path: string) => readonly EnvLine[] | undefined
 }
 
 function read(file: string, loading: Loading): ComposeDocument {

@@ -43,6 +43,7 @@ import { checkService } from './unsupported.ts'
 import { checkStoredMounts, describeUntracked } from './untracked-sources.ts'
 import { given, isSame, type Tree } from './values.ts'
 import { EnvFiles } from './variables/env-files.ts'
+import { listOverrideEffects } from './variables/overridden.ts'
 import { recordVariables, type RecordedVariables } from './variables/record.ts'
 import { checkVolumes } from './volume-checks.ts'
 import { assessEffects, toApiQuestion } from '../risks/index.ts'
@@ -241,7 +242,7 @@ function toSwarmProject(conversion: Conversion, prepared: readonly Prepared[], r
 
 function convert(
   conversion: Conversion,
-  { running, variablesOf, untracked, isLocal = () => false }: ReleaseInput,
+  { running, variablesOf = conversion.stack, untracked, isLocal = () => false }: ReleaseInput,
 ): Omit<ProjectRelease, 'checks'> {
   const { file, services, stack: namespace, keepsMissingFiles } = conversion
   if (services.size === 0) conversion.refuse('services', 'the project has no service, or none without a profile')
@@ -276,9 +277,11 @@ function convert(
     Sources: listSources(file),
   }
   const specs = new Map(converted.map(([name, { Spec }]) => [name, Spec]))
-  const { record, localValues } = recordVariables({ ...conversion, envFiles, isLocal, specs, request })
+  const isUntracked = (path: string): boolean => isLocal(path) || envFiles.kept.some((each) => each.path === path)
+  const { record, localValues } = recordVariables({ ...conversion, envFiles, isLocal: isUntracked, specs, request })
   if (!keepsMissingFiles) reportKeptSecrets(conversion, stack)
-  for (const effect of envFiles.listEffects(variablesOf ?? namespace)) conversion.report(effect)
+  const overrides = listOverrideEffects({ file, envFiles, isLocal }, variablesOf)
+  for (const effect of [...envFiles.listEffects(variablesOf), ...overrides]) conversion.report(effect)
   const hostPaths = listCreatedHostPaths(conversion)
   return {
     request: { ...request, Variables: record, ...(hostPaths.length > 0 && { NewHostDirectories: hostPaths }) },

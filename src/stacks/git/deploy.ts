@@ -5,6 +5,7 @@ import type { GitBranch, GitSource } from '../../../proto/gen/objects.ts'
 import { PREVIEW_VARIABLES } from '../../shared/api-types/git.ts'
 import type { ReleaseRequest, StackSpecs } from '../../shared/api-types/releases.ts'
 import { listImages } from '../../shared/compose/specs.ts'
+import { listKeptLines } from '../../shared/compose/variables/kept-files.ts'
 import { toChoiceFlags } from '../../shared/releases/choices.ts'
 import { EssaimError } from '../../shared/base/errors.ts'
 import { toSafeText } from '../../shared/base/safe-text.ts'
@@ -61,6 +62,7 @@ export async function deployBranch(
     if (commit === branch.commit && branch.isRetried !== true) return branch
     const releases = await parts.releasesOf(branch.stack, source.adminRights && !isPreview, signal)
     const specs = await releases.readSpecs()
+    secrets.push(...listKeptLines(specs.KeptEnvFiles).flatMap(({ Template }) => Template ?? []))
     const objectsFile = join(call.directory, 'objects')
     const otherLabels = source.branches
       .filter(({ stack, label }) => stack !== '' && label !== branch.label)

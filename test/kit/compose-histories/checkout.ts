@@ -94,11 +94,12 @@ export class Checkout {
       await this.#git(`git rm --cached --ignore-unmatch config/*/settings && echo settings >>.gitignore && ${COMMIT}`)
   }
 
-  /** Returns the directory of a fresh clone. Of the untracked files, it gets only the env files. */
-  async clone(): Promise<string> {
+  /** Returns the directory of a fresh clone. It has no untracked files, unless the colleague edits the env files. */
+  async clone(edit: Edit): Promise<string> {
     const clone = join(dirname(this.directory), 'colleague', this.#project.name)
     rmSync(clone, { recursive: true, force: true })
-    await this.#git(`git clone --quiet . ${clone} && cp .env app.env ${clone}`)
+    await this.#git(`git clone --quiet . ${clone}`)
+    if (edit === 'variable') await this.#git(`cp .env app.env ${clone}`)
     return clone
   }
 

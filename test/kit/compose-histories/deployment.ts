@@ -57,7 +57,7 @@ export class Deployment {
         await this.#checkout.edit(step.what)
         // With Compose, production is a checkout, into which the colleague's commits are pulled.
         return this.#deploy(
-          step.isFromFreshClone && this.#side.name === 'essaim' ? await this.#checkout.clone() : directory,
+          step.isFromFreshClone && this.#side.name === 'essaim' ? await this.#checkout.clone(step.what) : directory,
         )
       case 'redeployment':
         await this.#side.remove(project, directory)

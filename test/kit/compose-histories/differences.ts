@@ -118,8 +118,9 @@ export const INTENDED: Readonly<Record<string, (situation: Situation) => boolean
     if (fact === 'questions') return step.kind === 'first deployment' && essaim === '--untracked'
     return untracked === 'skip' && isUntrackedFile(situation) && essaim === undefined
   },
-  'Such a file has changed': (situation) => {
+  'An untracked file has changed': (situation) => {
     const { fact, essaim, untracked } = situation
+    if (isEdit(situation, 'variable')) return fact === 'questions' && essaim?.includes('local-variables') === true
     if (!isEdit(situation, 'untracked files')) return false
     if (untracked === 'ship') return fact === 'questions' && essaim?.includes('--confirm local-files=') === true
     return isUntrackedFile(situation) && essaim === 'laptop-1'

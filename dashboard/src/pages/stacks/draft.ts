@@ -5,7 +5,7 @@ import type {
   ReleaseContent,
   ReleaseService,
 } from '../../../../src/shared/api-types/releases.ts'
-import type { PendingSettings, StackVariablesBody } from '../../../../src/shared/api-types/stack-variables.ts'
+import { DOT_ENV, type KeptEnvFiles, type PendingSettings, type StackVariablesBody } from '../../../../src/shared/api-types/stack-variables.ts'
 import { invalidArgument, messageOf } from '../../../../src/shared/base/errors.ts'
 import { loadComposeFiles } from '../../../../src/shared/compose/load.ts'
 import { toRelease, type ProjectRelease } from '../../../../src/shared/compose/release.ts'
@@ -24,6 +24,7 @@ const DIRECTORY = '/(browser)'
 export interface Basis {
   readonly running: RunningStack
   readonly variables: StackVariablesBody['Variables']
+  readonly keptEnvFiles?: KeptEnvFiles | undefined
   readonly delegation?: Delegation | undefined
   /** The newest release that has come from a file and is complete. Without one, the newest attempt. */
   readonly release: (ReleaseContent & Pick<Release, 'Number'>) | undefined
@@ -50,13 +51,13 @@ export async function loadBasis(stack: string): Promise<Basis> {
   }
   const hasDrifted = releases.some(({ Origin, Number }) => Origin === 'services' && Number > (last?.Number ?? Infinity))
   const delegation = Delegated === true ? toDelegation(specs.Specs) : undefined
-  return { running: toRunningStack(specs), variables: Variables, delegation, release, hasDrifted }
+  return { running: toRunningStack(specs), variables: Variables, keptEnvFiles: specs.KeptEnvFiles, delegation, release, hasDrifted }
 }
 
 export interface Draft {
   readonly name: string
   readonly text: string
-  /** In the format of a file `.env`. */
+  /** In the format of a file `.env`. If it is blank, the stack keeps the values of its last `.env`. */
   readonly variables: string
   /** The files that the Compose file refers to, by name without a directory. */
   readonly files: ReadonlyMap<string, Uint8Array>
@@ -72,11 +73,11 @@ export function createDraft(name: string, { release }: Basis): Draft {
   return { name, text: first?.Text ?? '', variables: '', files, prunes: false, pulls: false }
 }
 
-function createReader({ text, variables, files }: Draft): (path: string) => Uint8Array | undefined {
+function createReader({ text, variables, files }: Draft, keepsDotEnv: boolean): (path: string) => Uint8Array | undefined {
   const paths = new Map<string, string>()
   return (path) => {
     if (path === `${DIRECTORY}/${FILE_NAME}`) return encode(text)
-    if (path === `${DIRECTORY}/.env`) return encode(variables)
+    if (path === `${DIRECTORY}/.env`) return keepsDotEnv ? undefined : encode(variables)
     const fileName = path.replace(/.*\//, '')
     // Otherwise two secrets would silently get the same content.
     if (files.has(fileName) && (paths.get(fileName) ?? path) !== path)
@@ -96,13 +97,15 @@ export function listOverrides(release: ReleaseContent | undefined): readonly str
 const refuse = (message: string): Error => invalidArgument('compose-file', message)
 
 /** @throws EssaimError if the file is invalid, or would mean something else than in the project's directory */
-function convert(draft: Draft, { running, variables, delegation, release }: Basis): ProjectRelease {
+function convert(draft: Draft, { running, variables, keptEnvFiles, delegation, release }: Basis): ProjectRelease {
   const stack = draft.name || 'stack'
-  const directory = { workingDir: DIRECTORY, home: DIRECTORY, read: createReader(draft) }
+  const keepsDotEnv = draft.variables.trim() === '' && keptEnvFiles?.Defaults.some(({ Name }) => Name === DOT_ENV) === true
+  const directory = { workingDir: DIRECTORY, home: DIRECTORY, read: createReader(draft, keepsDotEnv) }
   const file = loadComposeFiles([FILE_NAME, ...listOverrides(release)], {
     directory,
     environment: {},
     stackVariables: variables,
+    keptEnvFiles,
     delegation,
     stack,
   })

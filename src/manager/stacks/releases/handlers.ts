@@ -30,6 +30,7 @@ import { isPreparatory, MAX_CONTENT_BYTES, sizeOf } from './model/records.ts'
 import { MAX_NOTES, Run, RunMemory } from './run.ts'
 import { replicasOf } from './model/specs.ts'
 import { describePendingSettings } from './planning/variables/settings.ts'
+import { findRunningContent, readRecord, toKeptEnvFiles } from './model/variable-record.ts'
 import { actorOf } from './model/writes.ts'
 import { discardPulls, recordVersions } from './model/tags.ts'
 
@@ -104,8 +105,11 @@ export function releaseHandlers(parts: ReleaseHandlerParts) {
     async getReleaseContent(selector: ReleaseSelector, call: CallContext): Promise<ReleaseReply> {
       return store.view((view) => {
         const release = findOwnRelease(view, selector, call)
+        const content = contentOf(view, release)
+        const running = content.id === findRunningContent(view, release.stack).id ? readRecord(content) : undefined
         return reply({
-          ...toContentJson(contentOf(view, release)),
+          ...toContentJson(content),
+          KeptEnvFiles: running && toKeptEnvFiles(running),
           NeedsWholeContext: listContextNeeds(view, release.id),
         })
       })

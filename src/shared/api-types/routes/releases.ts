@@ -13,7 +13,7 @@ import {
   type Infer,
   type RouteTable,
 } from './declaration.ts'
-import { ReleaseVariables, VariableUsage } from './stack-variables.ts'
+import { KeptEnvFiles, ReleaseVariables, VariableUsage } from './stack-variables.ts'
 
 /** The inputs of all builds of a release are one entry of the Raft log. */
 const MAX_DOCKERFILE_LENGTH = 128 << 10
@@ -59,6 +59,7 @@ export const StackSpecs = z.object({
   WholeContexts: z.optional(TEXTS),
   /** That of the release that runs, if it has recorded one. */
   VariableUsage: z.optional(VariableUsage),
+  KeptEnvFiles: z.optional(KeptEnvFiles),
   /** That of the newest complete release that has one. */
   Commit: z.optional(TEXT),
   /** That of the newest complete release that came from a client's directory. */
@@ -510,6 +511,8 @@ export const ReleaseContent = z.object({
   /** By service: whether its builds need their whole contexts. One whose build has not ended is missing. */
   NeedsWholeContext: z.optional(z.record(TEXT, FLAG)),
   VariableUsage: z.optional(VariableUsage),
+  /** Only for the release that runs. */
+  KeptEnvFiles: z.optional(KeptEnvFiles),
   /** Only if the release came from a client's directory. */
   Project: z.optional(ProjectTraits),
 })

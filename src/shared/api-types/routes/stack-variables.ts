@@ -50,6 +50,15 @@ export const VariableFile = z.object({
 })
 export type VariableFile = Infer<typeof VariableFile>
 
+/** The lines of untracked env files that the running release uses. They stand in for a file that a client lacks. */
+export const KeptEnvFiles = z.object({
+  /** The files for `${NAME}`. */
+  Defaults: z.array(VariableFile),
+  /** The files of `env_file`. */
+  EnvFiles: z.array(VariableFile),
+})
+export type KeptEnvFiles = Infer<typeof KeptEnvFiles>
+
 /** The places from which the templates of a release get their values. */
 export const VariableSources = z.object({
   Usage: VariableUsage,

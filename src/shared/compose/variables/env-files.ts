@@ -9,23 +9,20 @@ import type { ReleaseEffect } from '../../risks/index.ts'
 import { parseEnvFile as parseRawEnvFile } from '../../syntax/entries.ts'
 import { listReferences, parseEnvLines, type EnvLine } from '../env-file.ts'
 import { errorAt } from '../errors.ts'
-import { readText, relative } from '../files.ts'
+import { readText } from '../files.ts'
 import { escapeDollars, valueOf } from '../interpolate.ts'
 import type { ComposeFile } from '../load.ts'
 import { parsePairs } from '../merge.ts'
 import type { RunningService } from '../running.ts'
 import { listContainers, type ComposeService, type EnvFileEntry } from '../schema.ts'
 import { mergeEnvFiles, selectStored, type FilledEnvFile, type ServiceEnvironment } from './expand.ts'
+import { checkKeptLines, findKeptLines, listDefaultFiles, toRecordedName, type KnownFile } from './kept-files.ts'
 import { findReferences, withIndirectNames, type Reference } from './references.ts'
 import { listUnusedEffects } from './unused.ts'
 
-export interface EnvFile {
-  /** The path from the project's directory. */
-  readonly name: string
-  readonly path: string
+export interface EnvFile extends KnownFile {
   readonly exists: boolean
   readonly isRequired: boolean
-  readonly lines: readonly EnvLine[]
 }
 
 /** The stack's state in the cluster. */
@@ -36,7 +33,7 @@ interface Deployed {
 }
 
 export const toFileName = ({ directory }: ComposeFile, path: string): string =>
-  relative(directory.workingDir, path).replace(/^\.\//, '')
+  toRecordedName(directory.workingDir, path)
 
 /** Returns the absolute paths of all files from which the project may take variables. */
 export function listEnvPaths({ project, directory, defaults }: ComposeFile): readonly string[] {
@@ -46,11 +43,14 @@ export function listEnvPaths({ project, directory, defaults }: ComposeFile): rea
 }
 
 function readEnvFile(project: ComposeFile, place: string, entry: EnvFileEntry): EnvFile {
-  const { directory, environment } = project
+  const { directory, environment, keptEnvFiles } = project
   const path = resolvePath(directory.workingDir, entry.path)
   const exists = directory.read(path) !== undefined
   const text = exists ? readText(directory, path) : ''
-  const about = { name: toFileName(project, path), path, exists, isRequired: entry.required }
+  const kept = exists ? undefined : findKeptLines(keptEnvFiles?.EnvFiles, directory.workingDir, path)
+  const isKept = kept !== undefined
+  const about = { name: toFileName(project, path), path, exists, isKept, isRequired: entry.required }
+  if (isKept) return { ...about, lines: kept }
   const { format } = entry
   if (format === '') return { ...about, lines: parseEnvLines(text, path) }
   if (format !== 'raw') throw errorAt(place, `${place}: format must be raw or left out, not ${format}`)
@@ -65,22 +65,27 @@ export class EnvFiles {
   readonly byService: ReadonlyMap<string, readonly EnvFile[]>
   /** Each file once. */
   readonly all: readonly EnvFile[]
+  /** The files that are missing here and that the cluster keeps, also those for `${NAME}`. */
+  readonly kept: readonly KnownFile[]
   readonly references: readonly Reference[]
   readonly usage: VariableUsage
 
-  /** @throws invalid-argument `compose-file` */
+  /** @throws invalid-argument `compose-file`, `stored-value` */
   constructor(project: ComposeFile, services: ReadonlyMap<string, ComposeService>, deployed: Deployed = {}) {
     this.#project = project
     this.byService = new Map([...services].map(([name, service]) => [name, this.#read(`services.${name}`, service)]))
     this.all = [...new Map([...this.byService.values()].flat().map((file) => [file.name, file])).values()]
-    this.#ambiguous = findAmbiguous([...this.byService.values()])
+    const withDefaults = [...listDefaultFiles(project), ...this.all]
+    this.kept = withDefaults.filter(({ isKept }) => isKept)
+    if (project.storedValues !== undefined) checkKeptLines(project, withDefaults)
+    this.#ambiguous = findAmbiguous([...this.byService.values()], deployed)
     this.references = findReferences(project)
     const inFiles = this.all.flatMap(({ lines }) => lines.flatMap(listReferences))
     const direct = [...this.references.map(({ name }) => name), ...inFiles]
     const usage = {
       Mentioned: [...withIndirectNames(direct, [...project.defaults.values()].flat())].sort(),
       EnvFiles: Object.fromEntries(this.all.map((file) => [file.name, this.#listReplaced(file, deployed)])),
-      ...this.#listAmbiguous(deployed),
+      ...(this.#ambiguous.size > 0 && { Ambiguous: [...this.#ambiguous].sort() }),
     }
     this.usage = { ...usage, Inherited: this.#listInherited(usage, deployed) }
   }
@@ -96,13 +101,6 @@ export class EnvFiles {
     // Earlier versions gave `.env` the variables of the other files too. Its services keep those that all of them have.
     const kept = this.#listRunning(name, deployed, (value, stored) => value === stored)
     return [...new Set([...names, ...kept])]
-  }
-
-  /** Without all files, a name stays as ambiguous as it was in the running release. */
-  #listAmbiguous({ usage }: Deployed): Pick<VariableUsage, 'Ambiguous'> {
-    const earlier = this.all.every(({ exists }) => exists) ? [] : (usage?.Ambiguous ?? [])
-    const names = [...this.#ambiguous.union(new Set(earlier))].sort()
-    return names.length > 0 ? { Ambiguous: names } : {}
   }
 
   /** The running services show the inherited names where no record does, as in a preview. */
@@ -135,14 +133,15 @@ export class EnvFiles {
   }
 
   /**
-   * Returns the variables of a service. `environment` takes precedence over `env_file`. A file for which the stack has
-   * variables need not exist. Follows compose-spec, 05-services.md.
+   * Returns the variables of a service. `environment` takes precedence over `env_file`. A file need not exist if it is
+   * kept, or if the stack has variables for it. Follows compose-spec, 05-services.md.
    *
    * @throws invalid-argument `compose-file`
    */
   readEnvironment(place: string, service: ComposeService, warn?: (text: string) => void): ServiceEnvironment {
     const files = this.#read(place, service)
-    const missing = files.find((file) => file.isRequired && !file.exists && this.fill(file).stored.size === 0)
+    const absent = files.filter(({ exists, isKept }) => !exists && !isKept)
+    const missing = absent.find((file) => file.isRequired && this.fill(file).stored.size === 0)
     if (missing !== undefined)
       throw errorAt(`${place}.env_file`, `${place}.env_file: open ${missing.path}: no such file or directory`, {
         envFile: missing.name,
@@ -151,7 +150,7 @@ export class EnvFiles {
     return new Map(all.map(([name, value]) => [name, value ?? valueOf(this.#project.environment, name) ?? null]))
   }
 
-  /** Names the stack's variables that reach no service, or fewer than their author may expect. */
+  /** Names the kept files, and the stack's variables that reach no service, or fewer than their author may expect. */
   listEffects(variablesOf: string): readonly ReleaseEffect[] {
     const keys = Object.keys(this.#project.stackVariables)
     const ofFiles = this.all.flatMap((file): readonly ReleaseEffect[] => {
@@ -160,17 +159,27 @@ export class EnvFiles {
       if (withheld.length === 0) return []
       return [{ kind: 'withheld-variables', variablesOf, envFile: file.name, names: withheld }]
     })
-    return [...ofFiles, ...listUnusedEffects(this.usage, keys, variablesOf)]
+    const keptNames = new Set(this.kept.flatMap(({ name, lines }) => (lines.length > 0 ? name : [])))
+    const ofKept = [...keptNames].map((envFile): ReleaseEffect => ({ kind: 'kept-env-file', envFile }))
+    return [...ofKept, ...ofFiles, ...listUnusedEffects(this.usage, keys, variablesOf)]
   }
 }
 
-function findAmbiguous(filesOfServices: readonly (readonly EnvFile[])[]): ReadonlySet<string> {
-  const lastLines = filesOfServices.flatMap((files) => {
-    const byName = new Map(files.flatMap(({ lines }) => lines).map((line) => [line.Name, line]))
-    return [...byName.values()]
-  })
+/** Without all files, a name stays as ambiguous as it was in the running release. */
+function findAmbiguous(filesOfServices: readonly (readonly EnvFile[])[], { usage }: Deployed): ReadonlySet<string> {
+  const lastLines = filesOfServices.flatMap((files) => listLastLines(files, usage))
   const groups = [...Map.groupBy(lastLines, ({ Name }) => Name)]
-  return new Set(
-    groups.flatMap(([name, lines]) => (new Set(lines.map(({ Template }) => Template)).size > 1 ? name : [])),
-  )
+  const differing = groups.filter(([, lines]) => new Set(lines.map(({ Template }) => Template)).size > 1)
+  const earlier = filesOfServices.flat().every(({ exists }) => exists) ? [] : (usage?.Ambiguous ?? [])
+  return new Set([...differing.map(([name]) => name), ...earlier])
+}
+
+/** Returns the last line for each name. It is unknown if a missing file had it, and the cluster has not kept it. */
+function listLastLines(files: readonly EnvFile[], usage: VariableUsage | undefined): readonly EnvLine[] {
+  const byName = new Map<string, EnvLine>()
+  for (const { name, exists, lines } of files) {
+    if (!exists) for (const each of namesOf(usage?.EnvFiles, name)) byName.delete(each)
+    for (const line of lines) byName.set(line.Name, line)
+  }
+  return [...byName.values()]
 }

@@ -9,6 +9,7 @@ import type {
   VariableSources,
 } from '../../api-types/stack-variables.ts'
 import type { ServiceSpec } from '../../api-types/swarm.ts'
+import { listBuildSecrets } from '../build-options.ts'
 import type { Conversion } from '../conversion.ts'
 import { listReferences, type EnvLine } from '../env-file.ts'
 import { formatPlace, listNames, listRequiredNames, valueOf } from '../interpolate.ts'
@@ -71,8 +72,7 @@ export function recordVariables(recording: Recording): RecordedVariables {
   const Payloads = findPayloads(recording, written)
   const lines = [...Services.flatMap(listEnvironmentLines), ...Payloads.map(({ Content }) => Content)]
   const record = {
-    // A build's secret from this machine must not stay in the cluster.
-    Sources: selectSources(recording, lines.flatMap(listReferences)),
+    Sources: selectSources(recording, [...lines.flatMap(listReferences), ...listKeptNames(recording, fixed)]),
     Services,
     Payloads,
     ...(Settings && { Settings }),
@@ -104,6 +104,18 @@ function listUsedReferences({ file, envFiles, services }: Recording): readonly R
       ({ path: [kind, name, key] }) =>
         kind !== 'services' || used.has(String(name)) || ['build', 'extends', 'profiles'].includes(String(key)),
     )
+}
+
+/**
+ * Returns the variables of these uses that come from a local file, so that a client without the file can repeat the
+ * release. A build's secret from this machine must not stay in the cluster.
+ */
+function listKeptNames({ file, isLocal }: Recording, uses: readonly Reference[]): readonly string[] {
+  const effective = new Set(listDefaultLines(file))
+  const localLines = [...file.defaults].flatMap(([path, lines]) => (isLocal(path) ? lines : []))
+  const local = new Set(localLines.filter((line) => effective.has(line)).map(({ Name }) => Name))
+  const secrets = new Set(listBuildSecrets(file).map(({ source }) => file.project.secrets.get(source)?.environment))
+  return uses.map(({ name }) => name).filter((name) => local.has(name) && !secrets.has(name))
 }
 
 function listImageNames(file: ComposeFile, references: readonly Reference[]): readonly string[] {
@@ -169,7 +181,7 @@ function selectSources(
     Lines: lines.map(({ place: _place, ...line }) => line),
   })
   const EnvFiles = files.map((each): VariableFile =>
-    each.exists ? toFile(each.path, listUsedLines(recording, each)) : { Name: each.name, State: 'missing', Lines: [] },
+    each.exists || each.isKept ? toFile(each.path, listUsedLines(recording, each)) : { Name: each.name, State: 'missing', Lines: [] },
   )
   const effective = new Set(listDefaultLines(file))
   const names = withIndirectNames(
@@ -199,6 +211,9 @@ function selectSources(
 /** Leaves out the lines of a local file that the stack, `environment` or a later file replaces for every service. */
 function listUsedLines({ envFiles, services, isLocal }: Recording, file: EnvFile): readonly EnvLine[] {
   if (!isLocal(file.path)) return file.lines
+  const { stored } = envFiles.fill(file)
+  // The client with the whole file has already chosen these, also by references that the kept lines no longer show.
+  if (file.isKept) return file.lines.filter(({ Name }) => !stored.has(Name))
   const referenced = new Set(envFiles.all.flatMap(({ lines }) => lines.flatMap(listReferences)))
   const replacedByService = [...envFiles.byService].flatMap(([key, files]) => {
     const index = files.findLastIndex(({ name }) => name === file.name)
@@ -206,7 +221,6 @@ function listUsedLines({ envFiles, services, isLocal }: Recording, file: EnvFile
     const later = files.slice(index + 1).flatMap(({ lines }) => lines.filter(({ Template }) => Template !== undefined))
     return new Set([...Object.keys(services.get(key)?.environment ?? {}), ...later.map(({ Name }) => Name)])
   })
-  const { stored } = envFiles.fill(file)
   const isUsed = (name: string): boolean => referenced.has(name) || replacedByService.some((names) => !names.has(name))
   return file.lines.filter(({ Name }) => !stored.has(Name) && isUsed(Name))
 }

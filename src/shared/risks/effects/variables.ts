@@ -21,20 +21,20 @@ function describeLocalValues({ stack, changedKeys, missingKeys, hasRunningRecord
   }
   if (missingKeys.length > 0)
     sentences.push(`these values of the running release are missing on this machine: ${formatFileKeys(missingKeys)}`)
-  sentences.push(`${formatSetCommand(stack)} replaces one, and --store-variables keeps those of files in the cluster`)
+  sentences.push(`If production needs another value, store it with ${formatSetCommand(stack)}`)
   return sentences.join('. ')
 }
 
 export const VARIABLE_EFFECTS = {
   'local-variables': defineEffect<LocalValues>({
     risk: 'wrong-variables',
-    when: 'your shell or an untracked env file changes a value, although the stack has stored variables',
+    when: "your machine replaces a value from production's untracked env files, or changes any value of a stack with stored variables",
     consentCovers: ({ changedKeys, missingKeys }) => [...changedKeys.toSorted(), '', ...missingKeys.toSorted()],
     standingConsent: () => 'local-variables',
-    describe: describeLocalValues,
+    describe: (facts) => `${describeLocalValues(facts)}. A script can always pass --confirm local-variables`,
   }),
 
-  /** Local values are no sign of a mistake if the stack stores no variables, or if its running values are unknown. */
+  /** Local values that are no sign of a mistake, such as those of a first release. */
   'expected-local-variables': defineEffect<LocalValues>({ risk: 'side-effect', describe: describeLocalValues }),
 
   'empty-variables': defineEffect<{ stack: string; names: readonly string[] }>({
@@ -116,6 +116,18 @@ export const VARIABLE_EFFECTS = {
       const command = `essaim stack env set ${variablesOf} --for FILE NAME=value`
       return `${problem}; "${command}" adds a variable to ${envFiles.join(' or ')}`
     },
+  }),
+
+  'overriding-variables': defineEffect<{ variablesOf: string; keys: readonly string[] }>({
+    risk: 'not-applied',
+    describe: ({ variablesOf, keys }) =>
+      `your values of ${formatNames(keys)} are not used, because the stack stores different ones; ` +
+      `to store yours, run "essaim stack env set ${variablesOf} ${keys[0] ?? 'NAME'}=value"`,
+  }),
+
+  'kept-env-file': defineEffect<{ envFile: string }>({
+    risk: 'not-applied',
+    describe: ({ envFile }) => `${envFile} is missing here, so its variables keep the values of the running release`,
   }),
 
   'withheld-variables': defineEffect<{ variablesOf: string; envFile: string; names: readonly string[] }>({

@@ -58,7 +58,7 @@ async function convert(root: string, order: ProjectOrder): Promise<ReadProject> 
   const unfetched = new UnfetchedFiles(root, order.submodules)
   const directory = unfetched.guard(createDirectory(root, (path, content) => read.set(path, hash('sha256', content))))
   const environment = preview ? toPreviewVariables(stack, preview) : {}
-  const loading = { directory, environment, stackVariables, stack }
+  const loading = { directory, environment, stackVariables, keptEnvFiles: order.specs.KeptEnvFiles, stack }
   const loaded = loadComposeFiles(order.files, loading)
   const file = preview ? toPreviewFile(loaded, stack, order.owner) : loaded
   const { request, uploads, checks, warnings } = toRelease(file, {

@@ -8,6 +8,7 @@ import {
   findRunningContent,
   readRecord,
   readStored,
+  toKeptEnvFiles,
 } from '../../../../src/manager/stacks/releases/model/variable-record.ts'
 import { SentRelease } from '../../../../src/shared/api-types/routes/releases.ts'
 import type { PendingSettings } from '../../../../src/shared/api-types/stack-variables.ts'
@@ -15,6 +16,7 @@ import { loadComposeFiles } from '../../../../src/shared/compose/load.ts'
 import { toRelease } from '../../../../src/shared/compose/release.ts'
 import { NOTHING_RUNS } from '../../../../src/shared/compose/running.ts'
 import { enableServices, selectServices } from '../../../../src/shared/compose/selection.ts'
+import type { Delegation } from '../../../../src/shared/compose/stored-values.ts'
 import { toApplication } from '../../../../src/shared/compose/variables/settings.ts'
 import { toRequest } from '../../../sim/release-scene.ts'
 import { type Team, desiredStackOf } from './team.ts'
@@ -30,6 +32,7 @@ export interface Project {
   readonly shell?: Texts
   /** Makes the release partial. */
   readonly only?: readonly string[]
+  readonly delegation?: Delegation
 }
 
 export const APPLY = ReleaseRequest.create({ stack: 'shop', target: { $case: 'variables', value: {} } })
@@ -40,7 +43,7 @@ export const toUndo = (number = 0): ReleaseRequest =>
 
 export function convert(
   { scene }: Team,
-  { services, secrets, configs, files, shell = {}, only = [] }: Project,
+  { services, secrets, configs, files, shell = {}, only = [], delegation }: Project,
   stackVariables = readStored(scene.view, 'shop'),
   specs: readonly object[] = [],
 ) {
@@ -50,15 +53,18 @@ export function convert(
     'compose.yaml': JSON.stringify({ services: Object.fromEntries(idle), secrets, configs }),
   }
   const read = (path: string) => (path.slice(1) in all ? Buffer.from(all[path.slice(1)]!) : undefined)
+  const record = readRecord(findRunningContent(scene.view, 'shop'))
   const file = loadComposeFiles(['compose.yaml'], {
     directory: { workingDir: '/', home: '/', read },
     environment: shell,
     stackVariables,
+    keptEnvFiles: record && toKeptEnvFiles(record),
+    delegation,
   })
   const running = {
     ...NOTHING_RUNS,
     specs,
-    variableUsage: readRecord(findRunningContent(scene.view, 'shop'))?.Sources.Usage,
+    variableUsage: record?.Sources.Usage,
   }
   const enabled = enableServices(file, only)
   const release = toRelease(enabled, { stack: 'shop', running, isLocal: (path) => path !== '/tracked.env' })

@@ -502,7 +502,7 @@ test("the stack's variables override the shell and .env, and stand in for that f
     })
   const withFile = convert({ '.env': 'A=file\nB=file' })
   assert.deepEqual(at(serviceOf(withFile), `${CONTAINER}.Env`), ['A=stack', 'B=file', 'URL=stack file '])
-  assert.match(withFile.warnings.join('\n'), /yaml:5: the variable C is not set.*\nthe stack has its own variable A/)
+  assert.match(withFile.warnings.join('\n'), /yaml:5: the variable C is not set.*\nyour values of A are not used/)
   assert.deepEqual(at(serviceOf(convert({})), `${CONTAINER}.Env`), ['A=stack', 'URL=stack  '])
 })
 

@@ -3,7 +3,9 @@ import { hash } from 'node:crypto'
 import { ReleaseState, type ReleaseContent } from '../../../../../proto/gen/objects.ts'
 import {
   findInherited,
+  type KeptEnvFiles,
   type ReleaseVariables,
+  type VariableFile,
   type VariableLine,
 } from '../../../../shared/api-types/stack-variables.ts'
 import { toGeneralVariables } from '../../../../shared/compose/variables/expand.ts'
@@ -58,6 +60,30 @@ export function listTemplateLines({ Services, Payloads, Sources }: TemplateGroup
     ...Payloads.map(({ Content }) => Content),
     ...Sources.EnvFiles.flatMap(({ Lines }) => Lines),
   ]
+}
+
+/** Returns the lines of untracked env files that a release uses. */
+export function toKeptEnvFiles({ Sources, Settings }: VariableRecord): KeptEnvFiles {
+  const isLocal = ({ State }: VariableFile): boolean => State === 'local'
+  const EnvFiles = Sources.EnvFiles.filter(isLocal)
+  const defaults = [...Sources.Defaults, ...(Settings?.Sources.Defaults ?? [])].filter(isLocal)
+  // Each use of a file has recorded only the lines that it needs.
+  const partsByName = Map.groupBy([...EnvFiles, ...defaults], ({ Name }) => Name)
+  const names = new Set(defaults.map(({ Name }) => Name))
+  const Defaults = [...names].map((Name): VariableFile => {
+    return { Name, State: 'local', Lines: joinLines(partsByName.get(Name) ?? []) }
+  })
+  return { Defaults, EnvFiles }
+}
+
+/** Takes the lines for each variable from the first part that has any. */
+function joinLines(parts: readonly VariableFile[]): readonly VariableLine[] {
+  const seen = new Set<string>()
+  return parts.flatMap(({ Lines }) => {
+    const unseen = Lines.filter(({ Name }) => !seen.has(Name))
+    for (const { Name } of unseen) seen.add(Name)
+    return unseen
+  })
 }
 
 /** Returns the content of the newest complete release. */

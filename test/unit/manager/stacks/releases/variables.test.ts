@@ -102,6 +102,22 @@ test("undoing removes a variable with the shell's value, if an env file had anot
   }
 })
 
+test('a client without the untracked env files changes no service, and leaves them to their owner', async () => {
+  const property = fc.asyncProperty(project, stored, async (owner, values) => {
+    const team = await Team.start()
+    await team.setVariables('admin', values)
+    await deploy(team, owner)
+    const colleague = { ...owner, files: { 'tracked.env': owner.files['tracked.env'] } }
+    for (const client of [colleague, colleague, owner]) {
+      const request = toDeployment(team, client, { Commit: 'a'.repeat(40) })
+      const { Changes, Questions } = await team.scene.plan(request)
+      assert.deepEqual([Changes, Questions], [[], []])
+      await team.scene.deploy(request)
+    }
+  })
+  await fc.assert(property, { ...RUNS, numRuns: RUNS.numRuns / 4 })
+})
+
 test('storing the values of local files changes no service, and leaves none of them in use', async () => {
   const team = await Team.start()
   const property = fc.property(project, (generated) => {
@@ -131,9 +147,7 @@ test('once a stack has variables, a new or changed value from a local file needs
   assert.deepEqual(await listQuestions(team, withFiles('DEBUG=hush\nKEY=mine\nMODE=dev', 'NEW=1')), [])
   for (const local of ['DEBUG=1', 'DEBUG=hush\nNEW=1', ''])
     assert.deepEqual(await listQuestions(team, withFiles(local)), ['local-variables'])
-  assert.deepEqual(await listQuestions(team, toDeployment(team, { services, files: { 'tracked.env': '' } })), [
-    'empty-variables',
-  ])
+  assert.deepEqual(await listQuestions(team, toDeployment(team, { services, files: { 'tracked.env': '' } })), [])
 })
 
 test("once a stack has variables, another shell replaces no running value unasked, except for an image's", async () => {
@@ -253,7 +267,7 @@ test("a colleague's outdated env file takes a variable from a service only with 
   assert.deepEqual(await listQuestions(team, withFile('KEY=mine')), [])
 })
 
-test('no local value is recorded or offered for storing unless a service uses it', async () => {
+test('no local value is recorded or stored unless a service uses it', async () => {
   const team = await Team.start()
   await team.setVariables('admin', { KEY: 'k' })
   const services = { web: { env_file: 'web.env', environment: { MODE: 'live', URL: '$USED' } } }

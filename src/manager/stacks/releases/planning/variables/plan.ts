@@ -8,18 +8,14 @@ import {
   listNamesInFiles,
   namesOf,
   parseKey,
-  selectKeys,
   toFileKey,
 } from '../../../../../shared/api-types/stack-variables.ts'
 import type {
   ReleaseVariables,
-  VariableFile,
   VariableSources,
-  VariableUsage,
 } from '../../../../../shared/api-types/stack-variables.ts'
 import type { Draft } from '../draft.ts'
 import { MAX_CONTENT_BYTES } from '../../model/records.ts'
-import { listServices } from '../../../../stack-index.ts'
 import {
   findRunningContent,
   hashValue,
@@ -27,15 +23,13 @@ import {
   readStored,
   withInheritedNames,
 } from '../../model/variable-record.ts'
-import type { StoredValues, VariableRecord } from '../../model/variable-record.ts'
+import type { VariableRecord } from '../../model/variable-record.ts'
+import { askAboutLocalValues, listNames, listStoredNames } from './local-values.ts'
 
 /** The leader compares each env file with all variable names. A record that needs more comparisons is not stored. */
 const MAX_COMPARISONS = 500_000
 /** The maximum number of variables that a stack can store. */
 const STORED_NAMES = 1_000
-
-/** These are set automatically, so a different value is no sign of a mistake. */
-const SHELL_DEFAULTS = ['COMPOSE_PROJECT_NAME', 'PWD']
 
 function isTooComplex({ Sources: { Usage, Stack, EnvFiles } }: ReleaseVariables): boolean {
   const namesOfEachFile = Object.values(Usage.EnvFiles)
@@ -55,7 +49,8 @@ function withHashedValues(sent: ReleaseVariables): VariableRecord {
 }
 
 /** Adds a deployment's variable record to the draft, and asks about values that depend on the user's machine. */
-export function planVariables(draft: Draft, { variablesJson }: DesiredStack): void {
+export function planVariables(draft: Draft, desired: DesiredStack): void {
+  const { variablesJson } = desired
   if (variablesJson === undefined) return
   const { view, stack } = draft.writer
   const sent = withInheritedNames(JSON.parse(variablesJson) as ReleaseVariables)
@@ -65,62 +60,13 @@ export function planVariables(draft: Draft, { variablesJson }: DesiredStack): vo
   }
   const record = withHashedValues(sent)
   const running = readRecord(findRunningContent(view, stack))
-  askAboutLocalValues(draft, record, running)
+  askAboutLocalValues(draft, desired, record, running)
   if (running !== undefined) {
     askAboutEmptyValues(draft, listEmptied(record, running))
     askAboutMovedValues(draft, record.Sources, running.Sources)
   }
   draft.variables = record
 }
-
-/** Reports the values from the user's shell and local files that differ from those of the running release. */
-function askAboutLocalValues(draft: Draft, record: VariableRecord, running: VariableRecord | undefined): void {
-  const { view, stack } = draft.writer
-  const stored = readStored(view, stack)
-  const hasVariables = Object.keys(stored).length > 0
-
-  const changedKeys = Object.keys(record.Local).filter((key) => record.Local[key] !== running?.Local[key])
-  const missingKeys = running ? listDroppedLines(record.Sources, running.Sources, stored) : []
-  const inShell = running && hasVariables ? compareShells(record, running, stored) : NO_DIFFERENCES
-  const facts = {
-    stack,
-    changedKeys: [...changedKeys, ...inShell.changedKeys],
-    missingKeys: [...missingKeys, ...inShell.missingKeys],
-    hasRunningRecord: running !== undefined,
-  }
-  if (facts.changedKeys.length === 0 && facts.missingKeys.length === 0) return
-
-  // Without a record, the leader cannot tell which of these values the running services already have.
-  const isComparable = running !== undefined || listServices(view, stack).length === 0
-  if (isComparable && hasVariables) draft.report({ kind: 'local-variables', ...facts })
-  else draft.report({ kind: 'expected-local-variables', ...facts })
-}
-
-/** The keys have the form `shell:NAME`. */
-interface ShellDifferences {
-  readonly changedKeys: readonly string[]
-  readonly missingKeys: readonly string[]
-}
-
-const NO_DIFFERENCES: ShellDifferences = { changedKeys: [], missingKeys: [] }
-
-/** Compares the user's shell with the shell from which the running release was deployed. */
-function compareShells(next: VariableRecord, running: VariableRecord, stored: StoredValues): ShellDifferences {
-  const now = readShell(next)
-  const before = readShell(running)
-  const stillUsed = new Set(next.Sources.Usage.Mentioned)
-  const changed = now.keys().filter((name) => now.get(name) !== before.get(name))
-  const missing = before.keys().filter((name) => !now.has(name) && stillUsed.has(name))
-
-  // An image's tag is meant to change, an empty value has its own question, and a stored value overrides the shell.
-  const ignored = new Set([...SHELL_DEFAULTS, ...next.InImages, ...next.Empty, ...Object.keys(stored)])
-  const toKeys = (names: Iterable<string>): readonly string[] =>
-    [...names].filter((name) => !ignored.has(name)).map((name) => toFileKey('shell', name))
-  return { changedKeys: toKeys(changed), missingKeys: toKeys(missing) }
-}
-
-const readShell = ({ Sources, Settings }: VariableRecord): ReadonlyMap<string, string> =>
-  new Map(Object.entries({ ...Sources.Shell, ...Settings?.Sources.Shell }))
 
 /** Asks before the stack's variables reach other services, only because an env file has changed or is gone. */
 function askAboutMovedValues(draft: Draft, next: VariableSources, running: VariableSources): void {
@@ -161,35 +107,6 @@ function listOrphans(next: VariableSources, running: VariableSources, stored: re
   const onlyInOtherFiles = listNamesInFiles(running.Usage).difference(alreadyInDotEnv)
   const noLongerListed = onlyInOtherFiles.difference(listNamesInFiles(next.Usage))
   return [...noLongerListed.intersection(new Set(stored))]
-}
-
-/** Returns the names under which an env file gets the stored variables with these keys. */
-const listStoredNames = (usage: VariableUsage, file: string, keys: readonly string[]): ReadonlySet<string> =>
-  new Set(selectKeys(usage, file, keys).map((key) => parseKey(key).name))
-
-/**
- * Returns the keys that a local env file had in the running release, but that this user's version of it lacks. The
- * services would also lose the stack's variable of such a name.
- */
-function listDroppedLines(next: VariableSources, running: VariableSources, stored: StoredValues): readonly string[] {
-  const earlierFiles = new Map(running.EnvFiles.map((file) => [file.Name, file]))
-  const nextFiles = new Map(next.EnvFiles.map((file) => [file.Name, file]))
-  const stillStored = Object.keys(running.Stack).filter((key) => Object.hasOwn(stored, key))
-  return [...nextFiles.values()].flatMap((file) => {
-    const earlier = earlierFiles.get(file.Name)
-    if (file.State !== 'local' || earlier === undefined) return []
-    const namesBefore = listNames(running.Usage, earlier, stillStored)
-    const namesNow = listNames(next.Usage, file, Object.keys(next.Stack))
-    // A record omits the lines that no service uses, but `Usage` still has their names.
-    const stillListed = new Set(namesOf(next.Usage.EnvFiles, file.Name))
-    const dropped = namesBefore.difference(namesNow).difference(stillListed)
-    return [...dropped].map((name) => toFileKey(file.Name, name))
-  })
-}
-
-/** Returns the names that get a value through an env file: from its lines, or from these variables of the stack. */
-function listNames(usage: VariableUsage, file: VariableFile, keys: readonly string[]): ReadonlySet<string> {
-  return new Set([...file.Lines.map(({ Name }) => Name), ...listStoredNames(usage, file.Name, keys)])
 }
 
 /** Returns the variables that would lose their value, including those from an env file that this user lacks. */

@@ -1,0 +1,129 @@
+/** An env file that git does not track follows the rule of all untracked files. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { containerOf } from '../../../../../src/manager/service-state.ts'
+import { findRunningContent } from '../../../../../src/manager/stacks/releases/model/variable-record.ts'
+import { toRollback } from '../../../../sim/release-scene.ts'
+import { apply, convert, deploy, envOf, listQuestions, toDeployment } from '../../../shared/access/projects.ts'
+import type { Project, Texts } from '../../../shared/access/projects.ts'
+import { Team } from '../../../shared/access/team.ts'
+
+const services = {
+  web: { image: 'app:${TAG:-1}', env_file: 'web.env', environment: { KEY: '${KEY:-dev}' } },
+  tool: { profiles: ['tools'], environment: ['TOOL'] },
+}
+const files = { '.env': 'KEY=live\nTAG=2\nTOOL=t', 'web.env': 'URL=db://$KEY' }
+const PRODUCTION = { services, files }
+
+const fromGit = (team: Team, project: Project) => toDeployment(team, project, { Commit: 'a'.repeat(40) })
+const withFiles = (changed: Texts): Project => ({ services, files: { ...files, ...changed } })
+const imageOf = ({ scene }: Team) => containerOf(scene.service('shop_web')?.spec)?.image
+
+async function startProduction(): Promise<Team> {
+  const team = await Team.start()
+  assert.deepEqual(await listQuestions(team, fromGit(team, PRODUCTION)), [])
+  await team.scene.deploy(fromGit(team, PRODUCTION))
+  return team
+}
+
+test('an edit of an env file arrives with consent, and stores nothing', async () => {
+  const team = await startProduction()
+  const edited = fromGit(team, withFiles({ '.env': 'KEY=rotated\nTAG=2' }))
+  await assert.rejects(team.scene.begin({ ...edited, confirmed: [] }), /not in git: KEY \(\.env\)/)
+  await team.scene.deploy({ ...edited, confirmed: ['local-variables'] })
+  assert.deepEqual(envOf(team, 'web'), ['KEY=rotated', 'URL=db://rotated'])
+  assert.equal(team.scene.view.get('stackVariables', 'shop'), undefined)
+})
+
+test("a client asks if it would replace one of production's values, and not if it only adds one", async () => {
+  const team = await startProduction()
+  const replacing = [
+    withFiles({ 'web.env': 'URL=other' }),
+    withFiles({ 'web.env': '' }),
+    withFiles({ '.env': 'KEY=live' }),
+    { services, shell: { KEY: 'laptop' } },
+  ]
+  for (const project of replacing)
+    assert.deepEqual(await listQuestions(team, fromGit(team, project)), ['local-variables'], JSON.stringify(project))
+  const harmless = [
+    withFiles({ 'web.env': 'URL=db://$KEY\nNEW=1' }),
+    { ...PRODUCTION, shell: { KEY: 'live', TAG: '3' } },
+    { ...PRODUCTION, shell: { COMPOSE_PROFILES: 'tools' } },
+  ]
+  for (const project of harmless)
+    assert.deepEqual(await listQuestions(team, fromGit(team, project)), [], JSON.stringify(project))
+
+  await team.scene.deploy(fromGit(team, { ...PRODUCTION, shell: { COMPOSE_PROFILES: 'tools' } }))
+  assert.deepEqual(await listQuestions(team, fromGit(team, PRODUCTION)), [])
+})
+
+test('without git, an edit of an env file arrives without a question', async () => {
+  const team = await Team.start()
+  await deploy(team, PRODUCTION)
+  assert.deepEqual(await listQuestions(team, toDeployment(team, withFiles({ '.env': 'KEY=rotated' }))), [])
+})
+
+test("a client without the env files keeps production's values, but its shell and stored variables override them", async () => {
+  const team = await startProduction()
+  const colleague = { services, shell: { TAG: '3' } }
+  assert.match(convert(team, colleague).warnings.join('\n'), /^\.env is missing here.*\nweb\.env is missing here/m)
+  await team.scene.deploy({ ...fromGit(team, colleague), confirmed: [] })
+  assert.deepEqual([imageOf(team), envOf(team, 'web')], ['app:3', ['KEY=live', 'URL=db://live']])
+  await team.setVariables('admin', { KEY: 'rotated' })
+  await apply(team)
+  assert.deepEqual(envOf(team, 'web'), ['KEY=rotated', 'URL=db://rotated'])
+})
+
+test('after a rollback, a client without the env files keeps the values that run', async () => {
+  const team = await startProduction()
+  await team.scene.deploy(fromGit(team, withFiles({ '.env': 'KEY=rotated\nTAG=3' })))
+  await team.scene.deploy(toRollback(1))
+  const { Changes, Questions } = await team.scene.plan(fromGit(team, { services }))
+  assert.deepEqual([Changes, Questions], [[], []])
+  assert.deepEqual([imageOf(team), envOf(team, 'web')], ['app:2', ['KEY=rotated', 'URL=db://rotated']])
+})
+
+test('a value that only a deployment can change is kept too, and a line that nothing uses is not', async () => {
+  const team = await Team.start()
+  const chosen = { web: { env_file: '${STAGE:-dev}.env' } }
+  await deploy(team, { services: chosen, files: { '.env': 'STAGE=live\nOTHER=hush', 'live.env': 'KEY=k' } })
+  assert.doesNotMatch(findRunningContent(team.scene.view, 'shop').variablesJson!, /hush/)
+  assert.deepEqual((await team.scene.plan(fromGit(team, { services: chosen }))).Changes, [])
+})
+
+test("a build's argument is kept, and its secret is not", async () => {
+  const build = { context: 'https://git.test/shop.git', args: ['API'], secrets: ['token'] }
+  const { request } = convert(await Team.start(), {
+    services: { web: { build } },
+    secrets: { token: { environment: 'TOKEN' } },
+    files: { '.env': 'API=public\nTOKEN=hush' },
+  })
+  assert.deepEqual(request.Variables?.Sources.Defaults[0]?.Lines, [{ Name: 'API', Template: 'public' }])
+})
+
+test('one line names the stored variables that override different local values, and the command to store these', async () => {
+  const team = await Team.start()
+  await team.setVariables('admin', { KEY: 'stored', TAG: '2', 'web.env:URL': 'stored' })
+  const listLines = (project: Project) => convert(team, project).warnings.filter((line) => line.includes('not used'))
+  assert.deepEqual(listLines(PRODUCTION), [
+    'your values of KEY, web.env:URL are not used, because the stack stores different ones; ' +
+      'to store yours, run "essaim stack env set shop KEY=value"',
+  ])
+  const same = withFiles({ '.env': 'KEY=stored', 'web.env': 'URL=$KEY' })
+  assert.deepEqual(listLines(same), [])
+  assert.match(listLines({ ...same, shell: { TAG: '3' } }).join(), /values of TAG are/)
+})
+
+test("in a delegated stack, a kept line neither reads the caller's variables nor chooses its files", async () => {
+  const delegation = { repositories: [] }
+  const team = await Team.start()
+  const reader = { web: { env_file: 'web.env' } }
+  await deploy(team, { services: reader, files: { 'web.env': 'LOOT=${AWS_SECRET}' } })
+  assert.doesNotThrow(() => convert(team, { services: reader, delegation }))
+  for (const own of [{ shell: { AWS_SECRET: 'hush' } }, { files: { '.env': 'AWS_SECRET=hush' } }])
+    assert.throws(() => convert(team, { services: reader, delegation, ...own }), /LOOT would get .* your AWS_SECRET/)
+
+  await deploy(team, { services: { web: { hostname: '$STAGE' } }, files: { '.env': 'STAGE=private' } })
+  const choosing = { services: { web: { env_file: '${STAGE:-dev}.env' } }, files: { 'private.env': 'KEY=hush' } }
+  assert.throws(() => convert(team, { ...choosing, delegation }), { code: 'stored-value' })
+})
