@@ -39,6 +39,24 @@ export const AREAS: Readonly<Record<string, Area>> = {
     sources: ['manager/placement/*.ts', 'manager/scheduler/{ledger,strategies,volumes}.ts'],
     tests: ['unit/manager/{estimates/*,forecast,placement/*,scheduler/!(packing),volumes/{binding,places}}'],
   },
+  replicas: {
+    sources: [
+      'manager/task-rules/{revival,stops,supervision}.ts',
+      'manager/orchestrator/slot.ts',
+      'manager/stacks/stops/{commands,loop}.ts',
+      'worker/tasks/{replica,restart-plan,start-gate,supervisor}.ts',
+    ],
+    tests: [
+      'unit/manager/stacks/{start-guards,stops,releases/{down,restarts}}',
+      'unit/manager/orchestrator/{restart,slot}',
+      'unit/worker/{ended-tasks,runner}',
+    ],
+  },
+  releases: {
+    sources: ['manager/stacks/releases/{running,verifying}/*.ts'],
+    // The tests of variables are slow, and reach only the planner.
+    tests: ['unit/manager/stacks/releases/!(variables*|env-files)'],
+  },
   raft: {
     sources: ['manager/raft/core/*.ts'],
     tests: ['unit/manager/raft/!(log|stall|transport)', 'scenarios/raft/*'],
