@@ -86,7 +86,7 @@ for (const [name, framework] of Object.entries({ rails: RAILS, php: PHP }))
     await run(commands('Run the schedule now'))
     await eventually('the job', async () => (await run('essaim service ps shop_nightly')).match(/Complete +Complete/))
 
-    await run('touch change; essaim stack deploy shop')
+    await run('touch change; essaim compose up -d')
     assert.match(await type(`${framework.insert}; ${framework.count}`), /rows=1/)
     await run(commands('Undo a release'))
     assert.match(await type(framework.count), /rows=0/)

@@ -10,8 +10,16 @@ interface DailyCommand {
 
 export const DAILY_COMMANDS: readonly DailyCommand[] = [
   {
+    name: 'compose up',
+    help: 'Build and ship the Compose project in this directory',
+    examples: {
+      'Ship the project, and wait until its release has ended': '-d',
+      'Ship only "web" and the services that it depends on': '-d web',
+    },
+  },
+  {
     name: 'stack deploy',
-    help: 'Build and ship a Compose project',
+    help: 'Ship a project under a given name, or each push to a branch',
     examples: {
       'Ship the project in this directory as the stack "shop"': 'shop',
       'Add a second file': '-c compose.yaml -c production.yaml shop',

@@ -31,5 +31,7 @@ export async function storeVariables(
   } catch (error) {
     throw withSubject('the release continues, but its variables were not stored', error)
   }
-  cli.stderr.write(toLines([`${stack} now stores these variables, which override your env files: ${formatNames(keys)}`]))
+  cli.stderr.write(
+    toLines([`${stack} now stores these variables, which override your env files: ${formatNames(keys)}`]),
+  )
 }

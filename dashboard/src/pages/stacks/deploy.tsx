@@ -151,7 +151,10 @@ function Settings({ draft, isNew, change, add }: SettingsProps) {
       <Field label="Files" hint={added || 'The Compose file, and the files of its secrets and configs.'}>
         <input type="file" multiple onChange={(event) => add(event.currentTarget.files)} />
       </Field>
-      <Field label="Variables" hint="For ${NAME} in the file. One NAME=value on each line. They replace the .env of the last deployment, which stays if you enter none.">
+      <Field
+        label="Variables"
+        hint="For ${NAME} in the file. One NAME=value on each line. They replace the .env of the last deployment, which stays if you enter none."
+      >
         <textarea
           class="mono"
           rows={3}

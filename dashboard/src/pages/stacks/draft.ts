@@ -5,7 +5,12 @@ import type {
   ReleaseContent,
   ReleaseService,
 } from '../../../../src/shared/api-types/releases.ts'
-import { DOT_ENV, type KeptEnvFiles, type PendingSettings, type StackVariablesBody } from '../../../../src/shared/api-types/stack-variables.ts'
+import {
+  DOT_ENV,
+  type KeptEnvFiles,
+  type PendingSettings,
+  type StackVariablesBody,
+} from '../../../../src/shared/api-types/stack-variables.ts'
 import { invalidArgument, messageOf } from '../../../../src/shared/base/errors.ts'
 import { loadComposeFiles } from '../../../../src/shared/compose/load.ts'
 import { toRelease, type ProjectRelease } from '../../../../src/shared/compose/release.ts'
@@ -51,7 +56,14 @@ export async function loadBasis(stack: string): Promise<Basis> {
   }
   const hasDrifted = releases.some(({ Origin, Number }) => Origin === 'services' && Number > (last?.Number ?? Infinity))
   const delegation = Delegated === true ? toDelegation(specs.Specs) : undefined
-  return { running: toRunningStack(specs), variables: Variables, keptEnvFiles: specs.KeptEnvFiles, delegation, release, hasDrifted }
+  return {
+    running: toRunningStack(specs),
+    variables: Variables,
+    keptEnvFiles: specs.KeptEnvFiles,
+    delegation,
+    release,
+    hasDrifted,
+  }
 }
 
 export interface Draft {
@@ -73,7 +85,10 @@ export function createDraft(name: string, { release }: Basis): Draft {
   return { name, text: first?.Text ?? '', variables: '', files, prunes: false, pulls: false }
 }
 
-function createReader({ text, variables, files }: Draft, keepsDotEnv: boolean): (path: string) => Uint8Array | undefined {
+function createReader(
+  { text, variables, files }: Draft,
+  keepsDotEnv: boolean,
+): (path: string) => Uint8Array | undefined {
   const paths = new Map<string, string>()
   return (path) => {
     if (path === `${DIRECTORY}/${FILE_NAME}`) return encode(text)
@@ -99,7 +114,8 @@ const refuse = (message: string): Error => invalidArgument('compose-file', messa
 /** @throws EssaimError if the file is invalid, or would mean something else than in the project's directory */
 function convert(draft: Draft, { running, variables, keptEnvFiles, delegation, release }: Basis): ProjectRelease {
   const stack = draft.name || 'stack'
-  const keepsDotEnv = draft.variables.trim() === '' && keptEnvFiles?.Defaults.some(({ Name }) => Name === DOT_ENV) === true
+  const keepsDotEnv =
+    draft.variables.trim() === '' && keptEnvFiles?.Defaults.some(({ Name }) => Name === DOT_ENV) === true
   const directory = { workingDir: DIRECTORY, home: DIRECTORY, read: createReader(draft, keepsDotEnv) }
   const file = loadComposeFiles([FILE_NAME, ...listOverrides(release)], {
     directory,

@@ -181,7 +181,9 @@ function selectSources(
     Lines: lines.map(({ place: _place, ...line }) => line),
   })
   const EnvFiles = files.map((each): VariableFile =>
-    each.exists || each.isKept ? toFile(each.path, listUsedLines(recording, each)) : { Name: each.name, State: 'missing', Lines: [] },
+    each.exists || each.isKept
+      ? toFile(each.path, listUsedLines(recording, each))
+      : { Name: each.name, State: 'missing', Lines: [] },
   )
   const effective = new Set(listDefaultLines(file))
   const names = withIndirectNames(

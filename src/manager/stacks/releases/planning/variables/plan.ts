@@ -10,10 +10,7 @@ import {
   parseKey,
   toFileKey,
 } from '../../../../../shared/api-types/stack-variables.ts'
-import type {
-  ReleaseVariables,
-  VariableSources,
-} from '../../../../../shared/api-types/stack-variables.ts'
+import type { ReleaseVariables, VariableSources } from '../../../../../shared/api-types/stack-variables.ts'
 import type { Draft } from '../draft.ts'
 import { MAX_CONTENT_BYTES } from '../../model/records.ts'
 import {
