@@ -3873,7 +3873,7 @@ components:
           description: As the Engine API shows it.
         IsServer:
           type: boolean
-          description: False for a job, a setup service, and a service that was deployed without replicas.
+          description: False for a job, a service that has finished, and a service that was deployed without replicas.
         NeverRestarts:
           description: 'Its file says `restart: "no"`, which `Spec` does not show.'
           type: boolean
@@ -5712,6 +5712,16 @@ components:
         NeedsRelease:
           description: "With `Run`: whether the command needs this release. Otherwise, send the request as the run's `Project`."
           type: boolean
+        OnlyStarts:
+          description: Set if nothing happens but the start of these services. The stack may then get no new release.
+          type: array
+          items:
+            type: string
+        Unrepeated:
+          description: The finished services that run again only with `repeat=NAME` in `Confirmed`. They were deployed to run once.
+          type: array
+          items:
+            type: string
         NewHostDirectories:
           description: The host directories that the release creates, with their owners.
           type: array
@@ -6721,6 +6731,12 @@ components:
           items:
             type: string
           description: The full names of the services to which the action applies.
+        Unrepeated:
+          description: "Those that it skips: they have finished, and were deployed to run only once. A start that names them runs
+            them."
+          type: array
+          items:
+            type: string
       required:
         - Services
     StackActionRequest:

@@ -1039,7 +1039,18 @@ export interface Service {
   readonly behavesAsInCompose?:
     | boolean
     | undefined;
-  /** Its tasks may exit with 0 without being restarted. See src/manager/task-rules/setup.ts. */
+  /**
+   * Only its file and its image say whether it is a server, and a user's deployment repeats it without a question.
+   * From feature level 12, as is the next field. Read both with src/manager/task-rules/exit-marks.ts.
+   */
+  readonly followsFile?:
+    | boolean
+    | undefined;
+  /** It had finished when a rollback gave it an earlier spec. It gets no tasks until it changes, or a user starts it. */
+  readonly staysFinished?:
+    | boolean
+    | undefined;
+  /** The form of these two fields in version 0.5.0. */
   readonly setup?:
     | Service_Setup
     | undefined;
@@ -1264,8 +1275,8 @@ export interface ReleaseStep {
   readonly lostDependency?:
     | boolean
     | undefined;
-  /** Only for UPDATE: its service has turned out to be a setup service. */
-  readonly isSetup?:
+  /** Only for UPDATE: all replicas of its service have finished. */
+  readonly hasFinished?:
     | boolean
     | undefined;
   /** Only for UPDATE: the operation that upgrades its database. Once the step has started, that has committed. */
@@ -1395,8 +1406,12 @@ export interface ReleaseService {
   readonly lacksMemory?:
     | boolean
     | undefined;
-  /** Before the release, it was a setup service. */
-  readonly wasSetup?:
+  /** Before the release, all of its replicas had finished. */
+  readonly hadFinished?:
+    | boolean
+    | undefined;
+  /** A user's deployment starts its replicas that have ended. From feature level 12. */
+  readonly startsEnded?:
     | boolean
     | undefined;
   /** The volumes that its image declares. Absent if the release could not read the image, and before feature level 10. */
@@ -1764,7 +1779,7 @@ export interface Supervision {
   readonly condition?:
     | RestartCondition
     | undefined;
-  /** A task is also a server once it has listened on a port. */
+  /** The file or the image shows that it is meant to keep running. */
   readonly isServer: boolean;
   /** The node restarts a container that has been healthy, and then fails its check. */
   readonly restartsUnhealthy: boolean;
@@ -1784,7 +1799,7 @@ export interface ProcessStatus {
   readonly restarts: number;
   /** The last exits that a restart has followed, newest first. */
   readonly exits: readonly ProcessExit[];
-  /** It has listened on a socket that other containers can reach. The node looks only if a decision depends on it. */
+  /** A node of version 0.5.0 has found a listening socket, which made the task a server. */
   readonly hasListened: boolean;
   /** How long its health check may take to fail for the first time, by the check's own settings; 0 without a check. */
   readonly checkTimeMs: number;
@@ -1935,8 +1950,8 @@ export interface Task {
   readonly supervision?:
     | Supervision
     | undefined;
-  /** It has completed as a task of a setup service, so it is not restarted. */
-  readonly isFinishedSetup?:
+  /** It replaces a task that kept failing, so it has had the fresh container. From feature level 12. */
+  readonly followsCrashLoop?:
     | boolean
     | undefined;
   /** Without `ready_ports` or a health check, it is ready when it listens on this many sockets, as its predecessor did. */
@@ -8538,6 +8553,8 @@ function createBaseService(): Service {
     keepsSharing: undefined,
     startFirstVersion: undefined,
     behavesAsInCompose: undefined,
+    followsFile: undefined,
+    staysFinished: undefined,
     setup: undefined,
     suspended: undefined,
     stop: undefined,
@@ -8598,6 +8615,12 @@ export const Service = {
     }
     if (message.behavesAsInCompose !== undefined) {
       writer.uint32(320).bool(message.behavesAsInCompose);
+    }
+    if (message.followsFile !== undefined) {
+      writer.uint32(4160).bool(message.followsFile);
+    }
+    if (message.staysFinished !== undefined) {
+      writer.uint32(4168).bool(message.staysFinished);
     }
     if (message.setup !== undefined) {
       Service_Setup.encode(message.setup, writer.uint32(1842).fork()).ldelim();
@@ -8745,6 +8768,20 @@ export const Service = {
 
           message.behavesAsInCompose = reader.bool();
           continue;
+        case 520:
+          if (tag !== 4160) {
+            break;
+          }
+
+          message.followsFile = reader.bool();
+          continue;
+        case 521:
+          if (tag !== 4168) {
+            break;
+          }
+
+          message.staysFinished = reader.bool();
+          continue;
         case 230:
           if (tag !== 1842) {
             break;
@@ -8847,6 +8884,8 @@ export const Service = {
     message.keepsSharing = object.keepsSharing ?? undefined;
     message.startFirstVersion = object.startFirstVersion ?? undefined;
     message.behavesAsInCompose = object.behavesAsInCompose ?? undefined;
+    message.followsFile = object.followsFile ?? undefined;
+    message.staysFinished = object.staysFinished ?? undefined;
     message.setup = (object.setup !== undefined && object.setup !== null)
       ? Service_Setup.fromPartial(object.setup)
       : undefined;
@@ -10110,7 +10149,7 @@ function createBaseReleaseStep(): ReleaseStep {
     needs: [],
     watched: false,
     lostDependency: undefined,
-    isSetup: undefined,
+    hasFinished: undefined,
     upgradeId: undefined,
     dataFrom: "",
     volumeIds: [],
@@ -10144,8 +10183,8 @@ export const ReleaseStep = {
     if (message.lostDependency !== undefined) {
       writer.uint32(480).bool(message.lostDependency);
     }
-    if (message.isSetup !== undefined) {
-      writer.uint32(1840).bool(message.isSetup);
+    if (message.hasFinished !== undefined) {
+      writer.uint32(1840).bool(message.hasFinished);
     }
     if (message.upgradeId !== undefined) {
       writer.uint32(642).string(message.upgradeId);
@@ -10230,7 +10269,7 @@ export const ReleaseStep = {
             break;
           }
 
-          message.isSetup = reader.bool();
+          message.hasFinished = reader.bool();
           continue;
         case 80:
           if (tag !== 642) {
@@ -10285,7 +10324,7 @@ export const ReleaseStep = {
     message.needs = object.needs?.map((e) => ReleaseDependency.fromPartial(e)) || [];
     message.watched = object.watched ?? false;
     message.lostDependency = object.lostDependency ?? undefined;
-    message.isSetup = object.isSetup ?? undefined;
+    message.hasFinished = object.hasFinished ?? undefined;
     message.upgradeId = object.upgradeId ?? undefined;
     message.dataFrom = object.dataFrom ?? "";
     message.volumeIds = object.volumeIds?.map((e) => e) || [];
@@ -10806,7 +10845,8 @@ function createBaseReleaseService(): ReleaseService {
     wasDown: undefined,
     upgradedVolumeId: undefined,
     lacksMemory: undefined,
-    wasSetup: undefined,
+    hadFinished: undefined,
+    startsEnded: undefined,
     imageVolumes: undefined,
     dockerfile: undefined,
     hidingPaths: undefined,
@@ -10875,8 +10915,11 @@ export const ReleaseService = {
     if (message.lacksMemory !== undefined) {
       writer.uint32(1360).bool(message.lacksMemory);
     }
-    if (message.wasSetup !== undefined) {
-      writer.uint32(1840).bool(message.wasSetup);
+    if (message.hadFinished !== undefined) {
+      writer.uint32(1840).bool(message.hadFinished);
+    }
+    if (message.startsEnded !== undefined) {
+      writer.uint32(4160).bool(message.startsEnded);
     }
     if (message.imageVolumes !== undefined) {
       ReleaseService_ImageVolumes.encode(message.imageVolumes, writer.uint32(1682).fork()).ldelim();
@@ -11042,7 +11085,14 @@ export const ReleaseService = {
             break;
           }
 
-          message.wasSetup = reader.bool();
+          message.hadFinished = reader.bool();
+          continue;
+        case 520:
+          if (tag !== 4160) {
+            break;
+          }
+
+          message.startsEnded = reader.bool();
           continue;
         case 210:
           if (tag !== 1682) {
@@ -11103,7 +11153,8 @@ export const ReleaseService = {
     message.wasDown = object.wasDown ?? undefined;
     message.upgradedVolumeId = object.upgradedVolumeId ?? undefined;
     message.lacksMemory = object.lacksMemory ?? undefined;
-    message.wasSetup = object.wasSetup ?? undefined;
+    message.hadFinished = object.hadFinished ?? undefined;
+    message.startsEnded = object.startsEnded ?? undefined;
     message.imageVolumes = (object.imageVolumes !== undefined && object.imageVolumes !== null)
       ? ReleaseService_ImageVolumes.fromPartial(object.imageVolumes)
       : undefined;
@@ -14539,7 +14590,7 @@ function createBaseTask(): Task {
     readyPorts: undefined,
     startsAsInCompose: undefined,
     supervision: undefined,
-    isFinishedSetup: undefined,
+    followsCrashLoop: undefined,
     awaitedSockets: undefined,
     handover: undefined,
     hostname: undefined,
@@ -14657,8 +14708,8 @@ export const Task = {
     if (message.supervision !== undefined) {
       Supervision.encode(message.supervision, writer.uint32(2882).fork()).ldelim();
     }
-    if (message.isFinishedSetup !== undefined) {
-      writer.uint32(1848).bool(message.isFinishedSetup);
+    if (message.followsCrashLoop !== undefined) {
+      writer.uint32(4160).bool(message.followsCrashLoop);
     }
     if (message.awaitedSockets !== undefined) {
       writer.uint32(1280).uint32(message.awaitedSockets);
@@ -14940,12 +14991,12 @@ export const Task = {
 
           message.supervision = Supervision.decode(reader, reader.uint32());
           continue;
-        case 231:
-          if (tag !== 1848) {
+        case 520:
+          if (tag !== 4160) {
             break;
           }
 
-          message.isFinishedSetup = reader.bool();
+          message.followsCrashLoop = reader.bool();
           continue;
         case 160:
           if (tag !== 1280) {
@@ -15100,7 +15151,7 @@ export const Task = {
     message.supervision = (object.supervision !== undefined && object.supervision !== null)
       ? Supervision.fromPartial(object.supervision)
       : undefined;
-    message.isFinishedSetup = object.isFinishedSetup ?? undefined;
+    message.followsCrashLoop = object.followsCrashLoop ?? undefined;
     message.awaitedSockets = object.awaitedSockets ?? undefined;
     message.handover = (object.handover !== undefined && object.handover !== null)
       ? Handover.fromPartial(object.handover)

@@ -30,6 +30,8 @@ export interface StackActionRequest {
 export interface StackActionReply {
   /** The full names of the services to which the action applies. */
   readonly services: readonly string[];
+  /** See `Unrepeated` of the Engine API's reply. */
+  readonly unrepeated: readonly string[];
 }
 
 function createBaseStackActionRequest(): StackActionRequest {
@@ -133,13 +135,16 @@ export const StackActionRequest = {
 };
 
 function createBaseStackActionReply(): StackActionReply {
-  return { services: [] };
+  return { services: [], unrepeated: [] };
 }
 
 export const StackActionReply = {
   encode(message: StackActionReply, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
     for (const v of message.services) {
       writer.uint32(10).string(v!);
+    }
+    for (const v of message.unrepeated) {
+      writer.uint32(4162).string(v!);
     }
     return writer;
   },
@@ -158,6 +163,13 @@ export const StackActionReply = {
 
           message.services.push(reader.string());
           continue;
+        case 520:
+          if (tag !== 4162) {
+            break;
+          }
+
+          message.unrepeated.push(reader.string());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -173,6 +185,7 @@ export const StackActionReply = {
   fromPartial(object: DeepPartial<StackActionReply>): StackActionReply {
     const message = createBaseStackActionReply() as any;
     message.services = object.services?.map((e) => e) || [];
+    message.unrepeated = object.unrepeated?.map((e) => e) || [];
     return message;
   },
 };

@@ -33,16 +33,18 @@ function toDeploy(stack: string, services: object): string {
 const listStates = (service: string): Promise<string> =>
   sh.run(`docker service ps --format '{{.CurrentState}}' ${service} | cut -d ' ' -f 1`)
 
-test('a setup service is done when it exits with 0, even before the check of its image has passed', async () => {
+test('a setup has finished when it exits with 0, even before the check of its image has passed', async () => {
   const setup = { ...QUICK, command: ['echo', 'seeded'], restart: 'no', healthcheck: { test: 'false' } }
   const deploy = toDeploy('seed', { setup, web: { ...QUICK, depends_on: ['setup'] } })
   const output = await sh.run(`${deploy} 2>&1`)
-  assert.match(output, /is complete.*seed_setup has exited with status 0, so it is done/s)
+  assert.match(output, /is complete.*seed_setup has exited with status 0, and stays ended/s)
   assert.doesNotMatch(output, /no effect/)
-  assert.match(await sh.run(deploy), /Nothing to change/)
-  assert.match(await sh.run('docker service logs seed_setup'), /seeded/)
+  await sh.run(deploy.replace('deploy', 'diff --exit-code'))
+  assert.match(await sh.run(deploy), /Started seed_setup/)
+  await eventually('the second run', async () => /seeded.*seeded/s.test(await sh.run('docker service logs seed_setup')))
+  await eventually('its end', async () => (await listStates('seed_setup')) === 'Complete')
+  assert.equal(await sh.run('essaim stack history --format {{.Number}} seed'), '1')
   assert.doesNotMatch((await sh.try('essaim status')).stdout, /seed_setup/)
-  assert.equal(await listStates('seed_setup'), 'Complete')
   assert.match(await sh.run('essaim stack services seed'), /seed_setup .* 0\/0 \(completed\)/)
 })
 

@@ -56,7 +56,7 @@ export function describeService(service: Service, problems: readonly Problem[] =
   if (service.UpdateStatus?.State === 'rollback_started') return { tone: 'busy', text: 'Rolling back' }
   if (service.ScheduleStatus && running === 0) return { tone: 'idle', text: 'Scheduled' }
   const completed = service.ServiceStatus?.CompletedTasks ?? 0
-  // A setup service that is done desires no tasks.
+  // A service that has finished desires no tasks.
   const isDone = service.JobStatus ? desired <= completed : desired === 0 && completed > 0
   if (isDone && running === 0) return { tone: 'idle', text: 'Completed' }
   if (running < desired) return { tone: 'busy', text: 'Starting' }

@@ -26,8 +26,8 @@ export function stopRoutes({ control }: { readonly control: ControlClient }): re
           isDown: body.Down === true,
           user: user ? nameOf(user) : '',
         }
-        const { services } = await control[`${action}Stack`](request, signal)
-        return { Services: services }
+        const { services, unrepeated } = await control[`${action}Stack`](request, signal)
+        return { Services: services, ...(unrepeated.length > 0 && { Unrepeated: unrepeated }) }
       }),
     ),
   ]

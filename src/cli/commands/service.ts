@@ -182,7 +182,7 @@ function formatReplicas(service: ServiceObject): string {
   if (service.Spec.Mode?.GlobalJob !== undefined)
     return `${RunningTasks}/${DesiredTasks} (${CompletedTasks}/${DesiredTasks} completed)`
   if (service.StopStatus !== undefined) return `${RunningTasks}/${DesiredTasks} (stopped)`
-  // A setup service that is done desires no tasks.
+  // A service that has finished desires no tasks.
   if (RunningTasks + DesiredTasks === 0 && CompletedTasks > 0) return '0/0 (completed)'
   return `${RunningTasks}/${DesiredTasks}${max > 0 ? ` (max ${max} per node)` : ''}`
 }

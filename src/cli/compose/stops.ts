@@ -24,7 +24,7 @@ export const stop: CommandSpec = {
 export const start: CommandSpec = {
   name: 'start',
   arguments: '[service...]',
-  help: 'Start stopped services and their dependencies',
+  help: 'Start services that are stopped or have ended, and their dependencies',
   options: [WAIT, { flags: '--wait-timeout <uint>', help: 'Fail after waiting this many seconds' }],
   async run(cli, Services, options) {
     const project = await openProject(cli, options, 'use')

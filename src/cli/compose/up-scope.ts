@@ -50,21 +50,14 @@ export interface UpCommand {
   /** The services on the command line. */
   readonly names: readonly string[]
   readonly options: OptionValues
-  /** The full names of the services whose replicas have all exited with 0. */
-  readonly finished: readonly string[]
-  /** The same for those that `down` has stopped. */
-  readonly down: readonly string[]
 }
 
 /** @throws invalid-argument `flag` */
 export function withUpFlags(release: ProjectRelease, file: ComposeFile, command: UpCommand): ProjectRelease {
-  const { stack, names, options, finished, down } = command
+  const { stack, names, options } = command
   const { forceRecreate, alwaysRecreateDeps, timeout } = options
   const named = names.map((name) => toClusterName(file, stack, name))
-  const followsDown = release.request.Services.some(({ Spec }) => down.includes(String(Spec['Name'])))
   const mustRecreate = (name: string): boolean => {
-    // A setup service may have prepared the containers that are discarded after `down`.
-    if (finished.includes(name) && (followsDown || named.includes(name))) return true
     const isDependency = named.length > 0 && !named.includes(name)
     return (isDependency ? alwaysRecreateDeps : forceRecreate) === true
   }

@@ -1,5 +1,4 @@
 /** `essaim compose up`: a release of the project, or of some of its services. */
-import type { Release } from '../../shared/api-types/releases.ts'
 import { hasCode, messageOf } from '../../shared/base/errors.ts'
 import type { ComposeFile } from '../../shared/compose/load.ts'
 import type { ProjectRelease } from '../../shared/compose/release.ts'
@@ -12,7 +11,7 @@ import { CONFIRM, SKIP_CHECK, STORE_VARIABLES, UNTRACKED } from '../stack/option
 import { deployProject, IMAGE_OPTIONS } from '../stack/release-commands.ts'
 import { NO_DEPS, runStackAction, TIMEOUT } from '../stack/stops.ts'
 import { findServices, loadProject, openProject, toServiceName, type OpenedProject } from './project.ts'
-import { isJob, listReplicas, listServices, readStates } from './replicas.ts'
+import { isJob, listServices, readStates } from './replicas.ts'
 import { checkUpFlags, PULL_POLICIES, withScales, withUpFlags } from './up-scope.ts'
 import { attach, awaitReady } from './up-watch.ts'
 
@@ -78,7 +77,7 @@ export const up: CommandSpec = {
     checkUpFlags(options)
     const project = await openProject(cli, options, 'release')
     if (options['recreate'] === false) await startStopped(cli, project, names, options)
-    const { status, selected, release } = await deployOrResume(cli, project, names, options)
+    const { status, selected, since } = await deployOrResume(cli, project, names, options)
     if (status !== 0) return status
 
     const services = (await listServices(cli, project.stack)).filter(({ Spec }) => selected.includes(Spec.Name))
@@ -88,7 +87,7 @@ export const up: CommandSpec = {
     if (options['wait'] === true || options['detach'] === true) return 0
 
     const shown = options['attachDependencies'] === true ? services : findServices(deployed, names)
-    const start = release === undefined ? { tail: '0' } : { since: release.CreatedAt }
+    const start = since === undefined ? { tail: '0' } : { since }
     return attach(cli, { ...project, services: shown }, { ...options, ...start })
   },
 }
@@ -103,8 +102,8 @@ interface Outcome {
   readonly status: number
   /** The full names of the services to which the command applies. */
   readonly selected: readonly string[]
-  /** Undefined if nothing has changed. */
-  readonly release: Release | undefined
+  /** When the command began to start containers. Undefined if it has started none. */
+  readonly since: string | undefined
 }
 
 /**
@@ -139,14 +138,15 @@ async function deploy(
   options: OptionValues,
 ): Promise<Outcome> {
   const { stack } = project
-  const [finished, states] = await Promise.all([listFinished(cli, project), readStates(cli, stack)])
+  const states = await readStates(cli, stack)
   const down = states.filter(({ IsDown }) => IsDown).map(({ Name }) => Name)
   const existing = project.services.map(({ Spec }) => Spec.Name).filter((name) => !down.includes(name))
 
+  const beganAt = new Date(cli.now()).toISOString()
   let selected: readonly string[] = []
   const adjust = (sent: ProjectRelease, file: ComposeFile): ProjectRelease => {
     selected = sent.request.Services.map(({ Spec }) => String(Spec['Name']))
-    const release = withUpFlags(sent, file, { stack, names, options, finished, down })
+    const release = withUpFlags(sent, file, { stack, names, options })
     if (options['recreate'] !== false || existing.length === 0) return release
     const missing = release.request.Services.filter(({ Spec }) => !existing.includes(String(Spec['Name'])))
     return narrowRelease(release, missing)
@@ -155,8 +155,11 @@ async function deploy(
   const scope = { services: names, withDependencies: options['deps'] !== false, edit, adjust }
   // A cluster of version 0.4 has no states, and refuses the consent to start stopped services.
   const startsStopped = states.length > 0
-  const status = await deployProject(cli, { ...project, scope }, { ...toDeployOptions(options), startsStopped })
-  return { status, selected, release: cli.result?.Plan?.Changes.length === 0 ? undefined : cli.result?.Release }
+  const named = names.map((name) => toServiceName(project, name))
+  const status = await deployProject(cli, { ...project, scope }, { ...toDeployOptions(options), startsStopped, named })
+  const { Plan: plan, Release: release } = cli.result ?? {}
+  if (plan?.OnlyStarts !== undefined) return { status, selected, since: beganAt }
+  return { status, selected, since: plan?.Changes.length === 0 ? undefined : release?.CreatedAt }
 }
 
 /** `stack deploy` has flags of the same names, but with other meanings. */
@@ -169,18 +172,6 @@ export function toDeployOptions(options: OptionValues): OptionValues {
     pull: pull === 'always',
     quiet: quietBuild,
   }
-}
-
-/** Returns the full names of the services whose replicas have all exited with 0. A release decides about jobs. */
-async function listFinished(cli: Cli, { services }: OpenedProject): Promise<readonly string[]> {
-  const replicas = await listReplicas(
-    cli,
-    services.filter((service) => !isJob(service)),
-  )
-  const byService = Map.groupBy(replicas, ({ service }) => service.Spec.Name)
-  return [...byService]
-    .filter(([, own]) => own.every(({ task }) => task.Status.State === 'complete'))
-    .map(([name]) => name)
 }
 
 /** Starts the services that are down. Its own failure is only printed, so that it does not hide that of `up`. */

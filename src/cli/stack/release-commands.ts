@@ -2,6 +2,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import { isInProgress, type Release, type ReleasePlan } from '../../shared/api-types/releases.ts'
 import type { ApplyRequest, ReleaseRequest, RollbackRequest } from '../../shared/api-types/releases.ts'
+import { toRepeatConsent } from '../../shared/releases/repeats.ts'
 import { describeInvalidConsent } from '../../shared/releases/consent.ts'
 import { failedPrecondition, invalidArgument, notFound } from '../../shared/base/errors.ts'
 import { containerOf } from '../../shared/compose/specs.ts'
@@ -36,7 +37,9 @@ import {
   WAIT_OPTIONS,
 } from './options.ts'
 import type { LocalProject, ProjectScope } from './project.ts'
+import { chooseRepeated } from './repeats.ts'
 import type { ProjectSource } from './source.ts'
+import { awaitAction } from './stops.ts'
 import { storeVariables } from './variables.ts'
 
 const RESOLVE_MODES: readonly string[] = ['always', 'changed', 'never']
@@ -144,7 +147,9 @@ const diff: CommandSpec = {
     const { request, finalNote } = await readProject(cli, { stack }, options, false)
     const plan = await showPlan(cli, stack, { ...request, Confirmed: readConsents(options) })
     cli.stderr.write(finalNote)
-    return options['exitCode'] === true && plan.Changes.length > 0 ? 2 : 0
+    // Every deployment runs the finished services again, so that is no difference.
+    const differs = plan.Changes.some(({ Action, Kind }) => Action !== 'run' || Kind !== 'service')
+    return options['exitCode'] === true && differs ? 2 : 0
   },
 }
 
@@ -246,14 +251,13 @@ function findRelease(all: readonly Release[], number: number): Release {
 
 type Request = ReleaseRequest | RollbackRequest | ApplyRequest
 
-async function makePlan(cli: Cli, stack: string, body: Request): Promise<ReleasePlan> {
-  const plan = await cli
-    .client()
-    .call('POST /stacks/{name}/plan', { params: stackParams(stack), body, signal: cli.signal })
+const fetchPlan = (cli: Cli, stack: string, body: Request): Promise<ReleasePlan> =>
+  cli.client().call('POST /stacks/{name}/plan', { params: stackParams(stack), body, signal: cli.signal })
+
+function reportPlan(cli: Cli, plan: ReleasePlan, body: Request): void {
   addToResult(cli, { Plan: plan })
   cli.stderr.write(toLines(plan.Warnings))
   if (plan.Changes.length === 0 && 'Sources' in body) cli.stderr.write(toLines(describeCopiedDirectories(body)))
-  return plan
 }
 
 /** Explains an empty plan to a user who has edited a file that git ignores. No warning names such files. */
@@ -268,7 +272,8 @@ function describeCopiedDirectories({ Services }: ReleaseRequest): readonly strin
 
 /** @throws invalid-argument `bad-consent` if the consent is not valid for the plan */
 export async function showPlan(cli: Cli, stack: string, request: Request): Promise<ReleasePlan> {
-  const plan = await makePlan(cli, stack, request)
+  const plan = await fetchPlan(cli, stack, request)
+  reportPlan(cli, plan, request)
   cli.stdout.write(formatChanges(plan.Changes) || 'Nothing would change.\n')
   cli.stderr.write(formatQuestions(plan.Questions))
   if (plan.Token) cli.stderr.write(`This needs --confirm ${plan.Token}\n`)
@@ -294,17 +299,34 @@ export async function release(
 ): Promise<number> {
   const timeout = options['timeout'] as string | undefined
   const limit = timeout === undefined ? {} : { TimeoutMs: Math.ceil(parseDuration('timeout', timeout) / 1e6) }
-  const plan = await makePlan(cli, stack, { ...request, ...limit, Confirmed: readConsents(options) })
-  const consent = await askForConsent(cli, plan, options)
+  const { plan, confirm } = await planWithRepeats(cli, stack, { ...request, ...limit }, options)
+  reportPlan(cli, plan, request)
+  const consent = await askForConsent(cli, plan, { ...options, confirm })
   await upload?.()
   const started = await submit(cli, stack, { ...request, ...limit, ...consent })
   await storeVariables(cli, stack, newVariables)
+  if (plan.OnlyStarts !== undefined && !isInProgress(started)) {
+    addToResult(cli, { Release: started })
+    if (options['detach'] !== true) await awaitAction(cli, stack, 'start', plan.OnlyStarts)
+    return 0
+  }
   if (plan.Changes.length === 0 && !isInProgress(started)) {
     addToResult(cli, { Release: started })
     cli.stdout.write(`Nothing to change in ${stack}.\n`)
     return 0
   }
   return showRelease(cli, started, options)
+}
+
+/** Returns the plan, and the values of `--confirm` with the user's consent to repeat finished services. */
+async function planWithRepeats(cli: Cli, stack: string, request: Request, options: OptionValues) {
+  const planWith = async (confirm: readonly string[]) => {
+    const plan = await fetchPlan(cli, stack, { ...request, Confirmed: readConsents({ ...options, confirm }) })
+    return { plan, confirm }
+  }
+  const first = await planWith((options['confirm'] as string[] | undefined) ?? [])
+  const repeated = await chooseRepeated(cli, first.plan.Unrepeated ?? [], options['named'] as string[] | undefined)
+  return repeated.length === 0 ? first : planWith([...first.confirm, ...repeated.map(toRepeatConsent)])
 }
 
 async function submit(cli: Cli, stack: string, body: Request): Promise<Release> {

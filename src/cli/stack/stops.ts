@@ -2,9 +2,11 @@
 import { setTimeout as delay } from 'node:timers/promises'
 import type { ServiceState, StackAction, StackActionRequest } from '../../shared/api-types/stops.ts'
 import { conflict, invalidArgument, messageOf } from '../../shared/base/errors.ts'
+import { describeUnrepeated } from '../../shared/releases/repeats.ts'
 import type { Cli, CommandSpec, OptionSpec } from '../command.ts'
 import { announceWait } from '../waiting.ts'
 import { stackParams } from './options.ts'
+import { chooseRepeated } from './repeats.ts'
 
 const POLL_MS = 200
 /** After this time, `stack rm` removes the other services anyway. A grace period may be hours, and a node may hang. */
@@ -33,14 +35,35 @@ export async function runStackAction(
   options: ActionOptions,
 ): Promise<void> {
   const { until = 'done', signal = cli.signal, ...body } = options
-  const { Services } = await cli.client().call(`POST /stacks/{name}/${action}`, { params: stackParams(stack), body })
-  if (Services.length === 0) cli.stderr.write(`Nothing to ${action} in stack: ${stack}\n`)
-  if (until === 'recorded') return
+  const record = (request: StackActionRequest) =>
+    cli.client().call(`POST /stacks/{name}/${action}`, { params: stackParams(stack), body: request })
+  const { Services, Unrepeated = [] } = await record(body)
+  const repeated = await chooseRepeated(cli, Unrepeated)
+  if (repeated.length > 0) await record({ Services: repeated, NoDeps: true })
+  for (const service of Unrepeated.filter((each) => !repeated.includes(each)))
+    cli.stderr.write(`${describeUnrepeated({ stack, service })}\n`)
+
+  const names = [...Services, ...repeated]
+  if (names.length === 0) cli.stderr.write(`Nothing to ${action} in stack: ${stack}\n`)
+  if (until !== 'recorded') await awaitAction(cli, stack, action, names, { until, signal })
+}
+
+/**
+ * Waits for an action that the cluster has recorded, and prints a line for each service when it is done.
+ * @throws conflict `action-incomplete`
+ */
+export async function awaitAction(
+  cli: Cli,
+  stack: string,
+  action: StackAction,
+  names: readonly string[],
+  { until = 'done', signal = cli.signal }: Pick<ActionOptions, 'until' | 'signal'> = {},
+): Promise<void> {
   const isDone = ({ State }: ServiceState): boolean => {
     if (action === 'stop') return State === 'stopped'
     return State === 'ready' || (State === 'started' && until === 'done')
   }
-  const following = follow(cli, { stack, action, isDone, signal }, Services)
+  const following = follow(cli, { stack, action, isDone, signal }, names)
   await announceWait(cli.stderr, `Waiting for the services to ${action}`, following)
 }
 
@@ -140,7 +163,11 @@ export function parseSeconds(text: string): number {
 }
 
 export const stackStop = toCommand('stop', 'Stop services, and keep them stopped', [DETACH, TIMEOUT])
-export const stackStart = toCommand('start', 'Start stopped services and their dependencies', [DETACH, NO_DEPS, WAIT])
+export const stackStart = toCommand('start', 'Start services that are stopped or have ended, and their dependencies', [
+  DETACH,
+  NO_DEPS,
+  WAIT,
+])
 export const stackRestart = toCommand('restart', 'Restart services in their containers', [
   DETACH,
   NO_DEPS,

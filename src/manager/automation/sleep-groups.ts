@@ -4,6 +4,7 @@ import { ownerOf } from '../../shared/base/stack-labels.ts'
 import { hasRoutes } from '../http-services.ts'
 import { isBeingReleased, listOneOffTasks } from '../service-state.ts'
 import type { ReadView } from '../store/index.ts'
+import { staysFinished } from '../task-rules/exit-marks.ts'
 import { findFailedRun, stateOf } from '../task-rules/task-life.ts'
 import { parsePolicies } from './policy.ts'
 
@@ -44,12 +45,12 @@ export function findSleepGroups(
   const members = [...ids]
     .flatMap((id) => view.get('service', id) ?? [])
     .filter(({ spec }) => parsePolicies(spec).scale?.withStack)
-  const isUp = ({ id, scaling, setup }: Service): boolean =>
-    scaling !== undefined &&
-    scaling.replicas > 0 &&
-    (setup?.isDone === true ||
-      nowMs - scaling.decidedAtMs > WAIT_LIMIT_MS ||
-      [...view.tasks({ serviceId: id })].some(hasStarted))
+  const isUp = (service: Service): boolean => {
+    const { id, scaling } = service
+    if (scaling === undefined || scaling.replicas === 0) return false
+    const isOverdue = nowMs - scaling.decidedAtMs > WAIT_LIMIT_MS
+    return isOverdue || staysFinished(service) || [...view.tasks({ serviceId: id })].some(hasStarted)
+  }
   const isDown = ({ id, scaling }: Service): boolean =>
     scaling?.replicas === 0 &&
     (nowMs - scaling.decidedAtMs > WAIT_LIMIT_MS || ![...view.tasks({ serviceId: id })].some(isRunning))

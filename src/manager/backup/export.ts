@@ -10,7 +10,7 @@ import { SERVICE } from '../../shared/service-spec/service.ts'
 import { withReplicaHostname } from '../identity/index.ts'
 import { containerOf, isJobMode } from '../service-state.ts'
 import type { ReadView } from '../store/index.ts'
-import { isSetup } from '../task-rules/setup.ts'
+import { hasFinished } from '../task-rules/ended.ts'
 import { trackedMounts } from '../volumes/mounts.ts'
 import { listUntracked, nameOf, usersOf, type MountingService } from './coverage.ts'
 import { MAX_PAUSE_MS, obstacleOf } from './overview.ts'
@@ -92,7 +92,7 @@ function describeService(
   return {
     Name: nameOf(service),
     Spec: spec ? (SERVICE.write({ ...spec, task }) as Record<string, unknown>) : {},
-    IsServer: !isJobMode(spec) && !isSetup(service) && !isOff,
+    IsServer: !isJobMode(spec) && !hasFinished(view, service) && !isOff,
     ...(spec?.composeKeys?.neverRestarts === true && { NeverRestarts: true }),
     ...(ContainerName !== undefined && { ContainerName }),
     DependsOn: (inRelease?.dependsOn ?? []).map(({ service: Service, condition, optional, restart }) => ({

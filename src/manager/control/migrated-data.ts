@@ -14,6 +14,8 @@ import {
   toAdditionLabels,
 } from '../../shared/api-types/migration-labels.ts'
 import { containerOf } from '../service-state.ts'
+import type { ReadView } from '../store/index.ts'
+import { withFileRules } from '../task-rules/exit-marks.ts'
 
 interface KeptAdditions {
   readonly spec: ServiceSpec
@@ -21,12 +23,11 @@ interface KeptAdditions {
   readonly warnings: readonly string[]
 }
 
-/** Returns the traits of a new service if it was a service of a Compose project. */
-export function findMigratedTraits(spec: ServiceSpec): Pick<Service, 'behavesAsInCompose' | 'setup'> {
-  const isFromCompose = spec.annotations?.labels[HOSTNAMES_LABEL] !== undefined
-  if (!isFromCompose) return {}
-  // Like a new service of a release, it is no server until a fact says so.
-  return { behavesAsInCompose: true, setup: { releaseId: '', isDone: false, mayFinish: true } }
+/** Gives a new service the traits of a release's service, if it was a service of a Compose project. */
+export function withMigratedTraits(view: ReadView, service: Service): Service {
+  const isFromCompose = service.spec?.annotations?.labels[HOSTNAMES_LABEL] !== undefined
+  if (!isFromCompose) return service
+  return withFileRules(view, { ...service, behavesAsInCompose: true })
 }
 
 /** Returns `next` with the additions of `current` that it would drop unknowingly. */

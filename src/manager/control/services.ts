@@ -28,7 +28,8 @@ import { newClusterObjectId } from '../../shared/base/ids.ts'
 import { findIngress, needsIngress } from '../allocator/index.ts'
 import { checkAutomation, ignoredReplicas, withForcedRun, withOwnReplicas, withStatuses } from '../automation/index.ts'
 import { isSameService } from '../task-rules/same-spec.ts'
-import { withNextSetup } from '../task-rules/setup.ts'
+import { afterChange, afterRollback, hasFinished } from '../task-rules/ended.ts'
+import { staysFinished } from '../task-rules/exit-marks.ts'
 import { withChosenOrder } from '../task-rules/start-first.ts'
 import { createdAtMs } from '../task-rules/task-life.ts'
 import { effectiveMode, isForcedUpdate, isJobMode, nextSpecVersion, withComposeKeys } from '../service-state.ts'
@@ -37,7 +38,7 @@ import type { ReadView, WriteView } from '../store/contract.ts'
 import { requireSpecSeen } from '../store/spec-lock.ts'
 import { checkBackupLabels } from '../backup/index.ts'
 import { withInheritedPlaces } from '../volumes/index.ts'
-import { findMigratedTraits, keepMigratedData } from './migrated-data.ts'
+import { withMigratedTraits, keepMigratedData } from './migrated-data.ts'
 import type { ControlParts } from './parts.ts'
 import { stackOf } from '../../shared/base/stack-labels.ts'
 import { staysStopped } from '../../shared/service-spec/stops.ts'
@@ -162,11 +163,8 @@ export function addService(
   const name = accepted.annotations?.name ?? ''
   const taken = `name conflicts with an existing object: service ${name} already exists`
   requireFreeName(view, 'service', accepted.annotations, taken)
-  const service = withInheritedPlaces(view, {
-    ...newService(id, accepted, change.atMs),
-    ...findMigratedTraits(accepted),
-    ...traits,
-  })
+  const created = withMigratedTraits(view, { ...newService(id, accepted, change.atMs), ...traits })
+  const service = withInheritedPlaces(view, created)
   requireIngress(view, service)
   checkHttpPorts(view, service)
   const warnings = [...checkLabels(view, service), ...portWarnings(view, service)]
@@ -204,7 +202,8 @@ export function changeService(
       ]
   const ordered = request.choosesOrder === true ? withChosenOrder(view, next, samples) : next
   const permitted = withEmptyStart(view, withNeededSharing(view, ordered))
-  const updated = withNextSetup(view, service, withNextIteration(withStatuses(permitted, atMs), atMs))
+  const changed = afterChange(view, service, withNextIteration(withStatuses(permitted, atMs), atMs))
+  const updated = request.rollback && hasFinished(view, service) ? afterRollback(view, changed) : changed
   writeService(view, request.rollback ? updated : withForcedRun(service, updated, view, atMs), change)
   return warnings
 }
@@ -445,7 +444,9 @@ function countTasks(view: ReadView, service: Service): ServiceList_TaskCounts {
     // Completed tasks are not counted as desired, because clients add the two numbers.
     if (task.desiredState <= TaskState.COMPLETE && task.status?.state !== TaskState.COMPLETE) desired += 1
   }
-  const isIdle = service.setup?.isDone === true || (job !== undefined && service.schedule?.running === false)
+  // Most services have no completed task, and so need no closer look.
+  const isDone = completed > 0 ? hasFinished(view, service) : staysFinished(service)
+  const isIdle = isDone || (job !== undefined && service.schedule?.running === false)
   if (isIdle) return { running, completed, desired: 0 }
   if (mode?.$case === 'replicated') return { running, completed, desired: mode.value.replicas }
   if (mode?.$case === 'replicatedJob') return { running, completed, desired: mode.value.maxConcurrent }

@@ -34,6 +34,7 @@ import { lacksProtection } from '../containment-change.ts'
 import { isAccepted, listExposedPorts } from '../exposed-ports.ts'
 import { listUnreviewedGrants } from '../grant-reviews.ts'
 import { findDeployerDomains } from '../http-services.ts'
+import { staysFinished } from '../task-rules/exit-marks.ts'
 import { eligibility } from '../task-rules/eligibility.ts'
 import { shouldRun, newestFirst } from '../task-rules/task-life.ts'
 import type { RaftNode } from '../raft/contract.ts'
@@ -230,7 +231,7 @@ function listStrayData(view: ReadView, { reports }: ProblemsRequest): StatusFact
 }
 
 function toCheckedService(view: ReadView, service: Service): CheckedService {
-  if (service.setup?.isDone === true) return { service, isJob: false, slots: [] }
+  if (staysFinished(service)) return { service, isJob: false, slots: [] }
   const mode = effectiveMode(service)
   const tasks = [...view.tasks({ serviceId: service.id })].filter((task) => task.desiredState !== TaskState.REMOVE)
   const slots = [...Map.groupBy(tasks, ({ slot, nodeId }) => slot || nodeId).values()]

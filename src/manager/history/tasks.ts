@@ -10,7 +10,7 @@ import {
   toPublicError,
   isQuoting,
 } from '../../shared/causes/task-sentences.ts'
-import { findNewExit, isUnhealthy } from '../../shared/service-spec/process.ts'
+import { findNewExit, isFinished, isUnhealthy } from '../../shared/service-spec/process.ts'
 import type { Change, ReadView } from '../store/index.ts'
 import { shorten } from './changes.ts'
 
@@ -75,7 +75,7 @@ function describeEnd(task: Task): HistoryEvent {
   const { state, message = '' } = task.status ?? {}
   const error = findTaskError(task.status)
   if (state === TaskState.COMPLETE)
-    return isJob || task.isFinishedSetup === true
+    return isJob || isFinished(task)
       ? { Kind: 'exit', Level: 'info', Text: `${subject} has completed` }
       : { Kind: 'exit', Level: 'warning', Text: `${subject} exited by itself, with status 0` }
   // Its status and its last lines say nothing about a power cut.

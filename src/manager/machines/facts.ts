@@ -14,7 +14,7 @@ import { effectiveMode } from '../service-state.ts'
 import { volumeKeys, type ReadView, type WriteView } from '../store/index.ts'
 import type { MaintenanceFacts, NodeHealth } from './plan.ts'
 import type { SamplesByNode } from '../placement/index.ts'
-import { findChosenCondition } from '../task-rules/setup.ts'
+import { findChosenCondition } from '../task-rules/servers.ts'
 
 export function readFacts(
   view: ReadView,

@@ -19,7 +19,7 @@ import type { ReadView } from '../store/index.ts'
 import { createdAtMs, shouldRun, stateOf } from '../task-rules/task-life.ts'
 import { isPaused, isUpdating } from '../task-rules/update-status.ts'
 import { keepsData, runsDatabase } from '../volumes/index.ts'
-import { findChosenCondition } from '../task-rules/setup.ts'
+import { findChosenCondition } from '../task-rules/servers.ts'
 
 /** A node is under pressure when less than this share of its memory is available. */
 const PRESSURE_SHARE = 0.1

@@ -1,5 +1,6 @@
 /** Replicated services: slots 1 to n. */
 import { TaskState, type Service, type Task } from '../../../proto/gen/objects.ts'
+import { isServer } from '../../shared/service-spec/process.ts'
 import { effectiveMode } from '../service-state.ts'
 import type { LeaderLoop } from '../store/index.ts'
 import { keepsData } from '../volumes/index.ts'
@@ -10,6 +11,8 @@ import { slotInput } from './slot-input.ts'
 import { slotTasks } from './slot-tasks.ts'
 import { createReplacement, decideSlot } from './slot.ts'
 import { stopStep, type StoreStep } from './steps.ts'
+import { isFinishedReplica, toReplica, type Replica } from '../task-rules/ended.ts'
+import { staysFinished } from '../task-rules/exit-marks.ts'
 import { shouldRun } from '../task-rules/task-life.ts'
 import type { SlotKey } from './update.ts'
 import { isRollingBack } from '../task-rules/update-status.ts'
@@ -22,15 +25,14 @@ const mode: ModeStrategy = {
   extraKeys: () => [],
   followsNode: () => false,
   decide(context, key) {
-    if (context.service.setup?.isDone === true) return decideDone(context, key)
+    if (staysFinished(context.service)) return decideFinished(context, key)
     const decision = decideSlot(slotInput(context, key))
-    // A rollback must restore all replicas, so tasks that ended under the restored spec run again.
-    const keepsDecision = decision.outdated || !isRollingBack(context.service) || hasDesiredTask(context, key)
-    return keepsDecision ? decision : { ...decision, occupied: false }
+    const needsTask = isRollingBack(context.service) && !decision.outdated && mustBeRestored(findReplica(context, key))
+    return needsTask ? { ...decision, occupied: false } : decision
   },
   replace: (context, key) => createReplacement(slotInput(context, key), 0),
   balance(context, slotState, limit) {
-    if (context.service.setup?.isDone === true) return { steps: [], done: true }
+    if (staysFinished(context.service)) return { steps: [], done: true }
     const replicas = replicasOf(context.service)
     if (slotState.occupied.size <= replicas) slotState.removals = []
     if (slotState.occupied.size < replicas) return scaleUp(context, slotState, replicas, limit)
@@ -48,15 +50,29 @@ function replicasOf(service: Service): number {
   return kind?.$case === 'replicated' ? kind.value.replicas : 0
 }
 
-/** Stops the remaining tasks of a finished setup service. Its history stays, because that has its logs. */
-function decideDone({ view, service, nowMs }: ModeContext, key: SlotKey): KeyDecision {
+/** Stops the tasks of the spec that a rollback has undone. The history stays, because that has the logs. */
+function decideFinished({ view, service, nowMs }: ModeContext, key: SlotKey): KeyDecision {
   const tasks = slotTasks(view, service.id, key).filter((task) => shouldRun(task))
   const steps = tasks.map((task) => stopStep(task, TaskState.SHUTDOWN, nowMs))
   return { steps, occupied: true, outdated: false, incomingId: undefined, wakeAtMs: undefined }
 }
 
-function hasDesiredTask({ view, service }: ModeContext, key: SlotKey): boolean {
-  return slotTasks(view, service.id, key).some((task) => shouldRun(task))
+function findReplica({ view, service }: ModeContext, key: SlotKey): Replica | undefined {
+  return toReplica(slotTasks(view, service.id, key).filter((task) => task.desiredState !== TaskState.REMOVE))
+}
+
+/** A rollback gives a task to each replica that lacks one, unless that is no server and has ended by itself. */
+function mustBeRestored(replica: Replica | undefined): boolean {
+  if (replica === undefined) return true
+  const { task } = replica
+  return !shouldRun(task) && (task.isRevivable !== true || isServer(task))
+}
+
+/** A service that is suspended or asleep keeps its finished replicas. Otherwise they would run when it returns. */
+function outlastsPause(context: ModeContext, { outdated }: ServiceSlots, key: SlotKey): boolean {
+  const { suspended, scaling } = context.service
+  const isPaused = suspended === true || scaling?.replicas === 0
+  return isPaused && !outdated.has(key) && isFinishedReplica(findReplica(context, key))
 }
 
 function scaleUp(
@@ -91,7 +107,7 @@ function scaleDown(
   while (slotState.occupied.size > replicas && steps.length < limit) {
     const key = slotState.removals.pop()
     if (key === undefined) break
-    if (!slotState.occupied.delete(key)) continue
+    if (outlastsPause(context, slotState, key) || !slotState.occupied.delete(key)) continue
     slotState.lowestFree = Math.min(slotState.lowestFree, Number(key))
     slotState.outdated.delete(key)
     slotState.incoming.delete(key)

@@ -19,6 +19,7 @@ import { applySteps, type StoreStep } from './steps.ts'
 import { newTask } from './task-factory.ts'
 import { TimerQueue } from './timer-queue.ts'
 import { decideFailure, decideUpdate, type SlotKey, type UpdateProgress } from './update.ts'
+import { staysFinished } from '../task-rules/exit-marks.ts'
 import { isRollingBack, updateConfigOf, isPaused } from '../task-rules/update-status.ts'
 import { findTaskContainment } from '../../shared/access/index.ts'
 
@@ -323,7 +324,8 @@ class ServiceLoop extends RoundLoop {
 
 function changesWhatMayRun(before: Service, after: Service): boolean {
   const hasPaused = isPaused(after) && !isPaused(before)
-  return hasPaused || after.suspended !== before.suspended || !isDeepStrictEqual(after.stop, before.stop)
+  const isSwitched = after.suspended !== before.suspended || staysFinished(after) !== staysFinished(before)
+  return hasPaused || isSwitched || !isDeepStrictEqual(after.stop, before.stop)
 }
 
 function newState(id: string): ServiceState {

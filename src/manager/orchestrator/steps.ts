@@ -12,7 +12,9 @@ import type { WriteView } from '../store/index.ts'
 import { isServing } from '../task-rules/task-life.ts'
 import { withStopOrder } from '../task-rules/stops.ts'
 import { writeService } from '../service-versions.ts'
-import { findSupervision } from '../task-rules/supervision.ts'
+import { afterRollback, hadFinishedBefore } from '../task-rules/ended.ts'
+import { hasExitsLevel } from '../task-rules/exit-marks.ts'
+import { findSupervision, needsFreshContainer } from '../task-rules/supervision.ts'
 import { planLeaving, withJoining } from './handover.ts'
 
 /** What a node must know to restart a task without a manager. */
@@ -52,7 +54,10 @@ type Executors = { readonly [T in StoreStep['type']]: (view: WriteView, step: Ex
 const EXECUTORS: Executors = {
   create(view, { task }) {
     const supervision = findSupervision(view, view.get('service', task.serviceId))
-    view.create('task', withJoining(view, supervision ? { ...task, supervision } : task))
+    const replaced = task.predecessor && view.get('task', task.predecessor.taskId)
+    const followsCrashLoop = replaced !== undefined && needsFreshContainer(replaced) && hasExitsLevel(view)
+    const rules = { ...(supervision && { supervision }), ...(followsCrashLoop && { followsCrashLoop }) }
+    view.create('task', withJoining(view, { ...task, ...rules }))
   },
   supervise(view, { taskId, rules }) {
     changeTask(view, taskId, (task) => ({ ...task, ...rules }))
@@ -111,10 +116,12 @@ const EXECUTORS: Executors = {
     if (view.get('task', taskId) !== undefined) view.remove('task', taskId)
   },
   service(view, { service }) {
-    if (view.get('service', service.id) === undefined) return
+    const current = view.get('service', service.id)
+    if (current === undefined) return
     // A rollback is the only way in which the orchestrator changes a spec.
     const atMs = service.updateStatus?.startedAtMs ?? 0
-    writeService(view, service, {
+    const hadFinished = service.specVersion !== current.specVersion && hadFinishedBefore(view, current)
+    writeService(view, hadFinished ? afterRollback(view, service) : service, {
       cause: 'rolled back, because a new task failed',
       isRollback: true,
       atMs,

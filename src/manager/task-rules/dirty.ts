@@ -9,34 +9,37 @@ import {
   RestartCondition,
 } from '../../../proto/gen/objects.ts'
 import { isHeldBack } from '../../shared/service-spec/databases.ts'
+import { isFinished } from '../../shared/service-spec/process.ts'
 import { belongsOn } from '../placement/index.ts'
 import { hasSharedLabel } from '../volumes/index.ts'
 import { isSameEndpoint, isSameTask } from './same-spec.ts'
-import { findChosenCondition } from './setup.ts'
+import { findChosenCondition } from './servers.ts'
 import { isDead } from './task-life.ts'
 
 /**
  * Returns true when the task must be replaced. A task with an older spec version may stay if the parts of the spec that
- * affect tasks are unchanged. It may also stay if only the placement changed and it still belongs on its node.
+ * affect tasks are unchanged. If only the placement changed, it may stay if it has finished, or belongs on its node.
  */
 export function isTaskDirty(service: Service, task: Task, node: Node | undefined): boolean {
   if (isOutOfProxyReach(service, task)) return true
   if (task.specVersion === service.specVersion) return false
   if (waitsInVain(service, task)) return true
-  // The service has become a server. `restart: always` alone changes no task, because it is the default.
-  if (task.isFinishedSetup === true && service.setup === undefined) return true
   if (staysDownByOldPolicy(service, task)) return true
   const desired = service.spec?.task
   if (hasOtherEndpoint(service, task) || needsOtherLogin(desired, task)) return true
   if (isSameTask(desired, task.spec)) return false
-  return !(differsInPlacementAlone(desired, task.spec) && node !== undefined && belongsOn(desired, node))
+  const mayStayOnNode = isFinished(task) || (node !== undefined && belongsOn(desired, node))
+  return !(differsInPlacementAlone(desired, task.spec) && mayStayOnNode)
 }
 
-/** Returns true if `restart: "no"` has kept the task down, and the file no longer says so. */
+/**
+ * Returns true if the task has ended, and the file's new restart key would have restarted it. The specs need not
+ * differ, because a task's spec cannot tell `restart: always` or `"no"` from the default.
+ */
 function staysDownByOldPolicy({ spec }: Service, task: Task): boolean {
-  const staysDown =
-    isDead(task) && task.isFinishedSetup !== true && task.supervision?.condition === RestartCondition.NONE
-  return staysDown && findChosenCondition(spec) !== RestartCondition.NONE
+  const condition = findChosenCondition(spec)
+  if (isFinished(task)) return condition === RestartCondition.ANY
+  return isDead(task) && task.supervision?.condition === RestartCondition.NONE && condition !== RestartCondition.NONE
 }
 
 /** Returns true if the task is not on the ingress network, because its service got HTTP routes only later. */

@@ -30,7 +30,7 @@ export function shouldRestart(task: Task, history: readonly Task[], job = false)
   // A task that its node has rejected has not run at all.
   if (task.supervision !== undefined && policy === undefined && stateOf(task) === TaskState.REJECTED) return true
   const condition = job && configured === RestartCondition.ANY ? RestartCondition.ON_FAILURE : configured
-  if (condition === RestartCondition.NONE || task.isFinishedSetup === true) return false
+  if (condition === RestartCondition.NONE) return false
   if (condition === RestartCondition.ON_FAILURE && stateOf(task) === TaskState.COMPLETE) return false
   if (isExcused(task, job) || hasNodeFault(task)) return true
   return maxAttempts === 0 || restartsSoFar(task, history, job, nsToMs(policy?.windowNs ?? 0)) < maxAttempts

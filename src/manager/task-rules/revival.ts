@@ -16,13 +16,11 @@ import {
   type Service,
   type Task,
 } from '../../../proto/gen/objects.ts'
-import { countRevivals, isServer } from '../../shared/service-spec/process.ts'
+import { countRevivals } from '../../shared/service-spec/process.ts'
 import { refusalOn } from '../placement/index.ts'
-import { effectiveMode } from '../service-state.ts'
 import type { ReadView, WriteView } from '../store/index.ts'
 import { bindingOf, findEarlierDatabase, standingOf } from '../volumes/index.ts'
 import { isTaskDirty } from './dirty.ts'
-import { eligibility } from './eligibility.ts'
 import { findSupervision } from './supervision.ts'
 import { createdAtMs, isDrained, isLost, mayRun, shouldRun } from './task-life.ts'
 
@@ -34,7 +32,7 @@ export function findRevivable(slot: readonly Task[]): Task | undefined {
 }
 
 /**
- * Revives the task. The orchestrator then starts it, unless its slot is stopped, or its service is done.
+ * Revives the task. The orchestrator then starts it, unless its slot is stopped, or its service stays finished.
  * @returns false, without a change, if the replica needs a new task
  */
 export function maybeRevive(view: WriteView, task: Task): boolean {
@@ -48,27 +46,10 @@ export function maybeRevive(view: WriteView, task: Task): boolean {
     supervision: findSupervision(view, service),
     earlierDatabase: findEarlierDatabase(view, task),
     handover: undefined,
-    isFinishedSetup: undefined,
     isRevivable: undefined,
     needsConfirmation: undefined,
   })
   return true
-}
-
-/** Lets the replica of a task that has ended run again, in the same container if possible. */
-export function runAgain(view: WriteView, task: Task): void {
-  const isRevived = maybeRevive(view, task)
-  if (!isRevived) view.update('task', { ...task, runsAgain: true })
-}
-
-/** Returns the tasks of the current spec that were meant to keep running, but that their restart policy leaves down. */
-export function listEndedServers(view: ReadView, service: Service): readonly Task[] {
-  const isGlobal = effectiveMode(service)?.$case === 'global'
-  return [...view.tasks({ serviceId: service.id })].filter((task) => {
-    if (task.isRevivable !== true || task.isFinishedSetup === true || !isServer(task)) return false
-    const node = view.get('node', task.nodeId)
-    return (!isGlobal || eligibility(service, node) === 'takes') && !isTaskDirty(service, task, node)
-  })
 }
 
 function canRevive(view: ReadView, service: Service, task: Task): boolean {

@@ -2,8 +2,8 @@
 import { ServiceStop, TaskState, type LocalOrder, type Service, type Task } from '../../../proto/gen/objects.ts'
 import { findStopOrder, isStoppedTask, toSlotKey, staysStopped } from '../../shared/service-spec/stops.ts'
 import type { ReadView, WriteView } from '../store/index.ts'
+import { staysFinished, withFurtherRuns } from './exit-marks.ts'
 import { maybeRevive } from './revival.ts'
-import { withUnfinishedSetup } from './setup.ts'
 import { isDead, mayRun, shouldRun, stateOf } from './task-life.ts'
 
 /** Returns true if the node can stop the task's process and keep the task. */
@@ -62,7 +62,7 @@ export function recordLocalOrder(view: WriteView, taskId: string, order: LocalOr
   // The node of a task that has ended hears of no `stack stop`, so its start may be the older command.
   const mayRevive = !order.isStop && isDead(task) && findStopOrder(service, toSlotKey(task)) === undefined
   if (mayRevive && maybeRevive(view, acknowledged)) {
-    if (service.setup?.isDone === true) view.update('service', withUnfinishedSetup(service))
+    if (staysFinished(service)) view.update('service', withFurtherRuns(service))
     return
   }
   if (!isValid(order, task, service)) {

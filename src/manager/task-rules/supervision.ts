@@ -1,17 +1,9 @@
 /** Decides how the nodes restart the containers of a service. Pure. See docs/design/replicas.md. */
-import {
-  ProcessPhase,
-  TaskState,
-  type Service,
-  type Supervision,
-  type Task,
-  RestartCondition,
-} from '../../../proto/gen/objects.ts'
+import { ProcessPhase, TaskState, type Service, type Supervision, type Task } from '../../../proto/gen/objects.ts'
 import { wantsRoutes } from '../../shared/http-routes/index.ts'
-import { isServer } from '../../shared/service-spec/process.ts'
 import type { ReadView } from '../store/index.ts'
 import { runsDatabase, writableMounts } from '../volumes/index.ts'
-import { findChosenCondition, hasServerTraits, mayFinish } from './setup.ts'
+import { findChosenCondition, isServerService } from './servers.ts'
 import { stateOf } from './task-life.ts'
 import { findPublicContainerName } from '../../shared/service-spec/compose-names.ts'
 
@@ -26,11 +18,10 @@ export function findSupervision(view: ReadView, service: Service | undefined): S
   if (service?.behavesAsInCompose !== true || service.jobStatus !== undefined) return undefined
   const cached = known.get(service)
   if (cached?.index === view.index) return cached.supervision
-  const condition = findChosenCondition(service.spec)
   const containerName = hasSeveralSlots(service) ? undefined : findPublicContainerName(service.spec)
   const supervision = {
-    condition,
-    isServer: condition === undefined ? !mayFinish(view, service) : hasServerTraits(view, service),
+    condition: findChosenCondition(service.spec),
+    isServer: isServerService(view, service),
     restartsUnhealthy: hasRestartPolicy(service) || isStatelessRoute(view, service),
     ...(containerName !== undefined && { containerName }),
   }
@@ -56,15 +47,14 @@ function isStatelessRoute(view: ReadView, service: Service): boolean {
 }
 
 /**
- * Returns true if a server keeps failing in its container, and loses nothing in a new one. The cause may be a file
+ * Returns true if a task keeps failing in its container, and loses nothing in a new one. The cause may be a file
  * that a crash has left behind, such as a pid file.
  */
 export function needsFreshContainer(task: Task): boolean {
   const { phase, hasKeptFiles } = task.status?.process ?? {}
   if (stateOf(task) !== TaskState.STARTING || phase !== ProcessPhase.DOWN || hasKeptFiles !== false) return false
   // A new task would begin a new count of attempts.
-  const hasLimit = (task.spec?.restart?.maxAttempts ?? 0) > 0
-  return !hasLimit && (isServer(task) || task.supervision?.condition === RestartCondition.ANY)
+  return (task.spec?.restart?.maxAttempts ?? 0) === 0
 }
 
 /** Returns for how long an update waits until the task passes its health check. */

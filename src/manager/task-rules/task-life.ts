@@ -9,7 +9,13 @@ import {
 } from '../../../proto/gen/objects.ts'
 import { findBlockingCondition } from '../../shared/causes/conditions.ts'
 import { findTaskCause } from '../../shared/causes/tasks.ts'
-import { findRestartCondition, hasProcess, isUnhealthy, listRuns } from '../../shared/service-spec/process.ts'
+import {
+  findRestartCondition,
+  hasProcess,
+  isFinished,
+  isUnhealthy,
+  listRuns,
+} from '../../shared/service-spec/process.ts'
 
 export function stateOf(task: Task): number {
   return task.status?.state ?? TaskState.NEW
@@ -29,8 +35,8 @@ export function endedByItself(task: Task): boolean {
 /** Returns true if the task is meant to run once, such as a migration, and has succeeded. */
 export function isCompletedOneShot(task: Task): boolean {
   const runsForEver = (task.spec?.restart?.condition ?? RestartCondition.ANY) === RestartCondition.ANY
-  const runsOnce = task.jobIteration !== undefined || task.isFinishedSetup === true || !runsForEver
-  return stateOf(task) === TaskState.COMPLETE && runsOnce
+  const runsOnce = task.jobIteration !== undefined || !runsForEver
+  return isFinished(task) || (stateOf(task) === TaskState.COMPLETE && runsOnce)
 }
 
 /** Returns true if the task has ended in a way for which its spec is to blame, and not its machine. */

@@ -13,7 +13,7 @@ import { findBlockingCondition } from '../causes/conditions.ts'
 import { findTaskError, formatLastingError, toPublicError, isQuoting } from '../causes/task-sentences.ts'
 import { findTaskCause, findFailedTaskId, lackedMemory } from '../causes/tasks.ts'
 import { isHeldBack } from '../service-spec/databases.ts'
-import { isServer, isUnhealthy, listRuns } from '../service-spec/process.ts'
+import { isFinished, isUnhealthy, listRuns } from '../service-spec/process.ts'
 import { stackOf } from '../base/stack-labels.ts'
 import { listConditionCauses } from './conditions.ts'
 import type { StatusFacts, CheckedService } from './facts.ts'
@@ -57,8 +57,7 @@ const isRestarting = ({ status }: Task): boolean =>
 
 /** Returns true if the task has ended before its work was done, and `restart: "no"` keeps it down. */
 function staysDown(task: Task): boolean {
-  const hasFinished = hasCompleted(task) && (task.isFinishedSetup === true || !isServer(task))
-  return task.supervision?.condition === RestartCondition.NONE && !shouldRun(task) && !hasFinished
+  return task.supervision?.condition === RestartCondition.NONE && !shouldRun(task) && !isFinished(task)
 }
 
 /** Returns true if a condition of the task's node would explain its state. A crash may be older than the condition. */
@@ -146,7 +145,7 @@ function findCrashLoop(facts: StatusFacts, { service, slots }: CheckedService): 
   // With a long restart delay, a command that succeeds is meant to be repeated.
   const isPeriodic = (service.spec?.task?.restart?.delayNs ?? 0) >= PERIODIC_DELAY_NS
   const isRecentEnd = (task: Task): boolean =>
-    (toState(task) === TaskState.FAILED || (hasCompleted(task) && !isPeriodic)) &&
+    (toState(task) === TaskState.FAILED || (hasCompleted(task) && !isPeriodic && !isFinished(task))) &&
     facts.nowMs - toChangedMs(task) < LOOP_WINDOW_MS
   for (const tasks of slots) {
     const current = tasks.find(shouldRun)

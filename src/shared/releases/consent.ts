@@ -7,8 +7,8 @@ import { RELEASE_CHOICES, START_STOPPED } from './choices.ts'
 /** The standing consent for a CI job that writes an env file with new values for each deployment. */
 export const LOCAL_VARIABLES = 'local-variables'
 
-/** The standing consents for the untracked files of one mounted path, and for one secret or config. */
-const NAMED_CONSENT = /^local-(files|secret|config)=./
+/** The standing consents for the untracked files of one mounted path, for one secret or config, and for one service. */
+const NAMED_CONSENT = /^(local-(files|secret|config)|repeat)=./
 
 /** The id of the question about the differences from `docker stack deploy`. */
 export const FIRST_DEPLOYMENT = 'first-deployment'

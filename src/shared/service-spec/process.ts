@@ -23,7 +23,7 @@ export function isUnhealthy(status: TaskStatus | undefined): boolean {
   return status?.state === TaskState.STARTING && status.process?.phase === ProcessPhase.UNHEALTHY
 }
 
-/** Returns true if the managers or the node have found that the task is meant to keep running. */
+/** Returns true if the task is meant to keep running. */
 export function isServer({ supervision, status }: Supervised): boolean {
   return supervision?.isServer === true || status?.process?.hasListened === true
 }
@@ -33,6 +33,12 @@ export function findRestartCondition(task: Supervised): RestartCondition {
   const { spec, supervision } = task
   if (supervision === undefined) return spec?.restart?.condition ?? RestartCondition.ANY
   return supervision.condition ?? (isServer(task) ? RestartCondition.ANY : RestartCondition.ON_FAILURE)
+}
+
+/** Returns true if the task of a replica has done its work: it is no server, has exited with 0, and stays ended. */
+export function isFinished(task: Supervised): boolean {
+  if (task.status?.state !== TaskState.COMPLETE || task.supervision?.isServer === true) return false
+  return findRestartCondition(task) !== RestartCondition.ANY
 }
 
 /** Returns how often a user has started the task after its end. */
@@ -67,7 +73,6 @@ export function listEarlierRuns(task: Task): readonly Task[] {
   if (status?.process === undefined) return []
   return status.process.exits.map(({ error, cause, atMs }) => ({
     ...task,
-    isFinishedSetup: undefined,
     desiredState: TaskState.SHUTDOWN,
     status: {
       ...status,

@@ -500,8 +500,8 @@ class ContainerController {
     const refused = end.exitCode === 0 ? undefined : await this.#findRestriction(id)
     const exit = { exitCode: end.exitCode, error: end.error ?? state.Error, ...(refused && { refused }) }
     if (memoryKill) return { ...exit, cause: { code: 'evicted', ...memoryKill } }
-    // A server also exits with 0 on its stop signal. If it completed, it could count as a setup service that is done.
-    if (wasStopped === true && exit.exitCode === 0 && mayBeSetup(this.#task())) return STOPPED
+    // A server also exits with 0 on its stop signal. If it completed, it could count as finished.
+    if (wasStopped === true && exit.exitCode === 0 && mayFinish(this.#task())) return STOPPED
     const limitBytes = this.#task().spec?.resources?.limits?.memoryBytes ?? 0
     const isKnown = state.OOMKilled && exit.exitCode !== 0 && (limitBytes > 0 || exit.error !== '')
     return isKnown ? { ...exit, outOfMemory: { limitBytes } } : exit
@@ -676,7 +676,7 @@ class ContainerController {
 const toNs = (ms: number): bigint => BigInt(Math.floor(ms)) * 1_000_000n
 
 /** The managers decide that, by further rules. */
-function mayBeSetup({ startsAsInCompose, spec, desiredState }: Task): boolean {
+function mayFinish({ startsAsInCompose, spec, desiredState }: Task): boolean {
   return startsAsInCompose === true && spec?.restart === undefined && desiredState === TaskState.RUNNING
 }
 

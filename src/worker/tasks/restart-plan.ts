@@ -60,7 +60,16 @@ export function mayRestart(task: Task, { restartsAtMs }: Backoff, nowMs: number)
   return restartsAtMs.filter((atMs) => nowMs - atMs < windowNs / 1e6).length < maxAttempts
 }
 
-export const isCrashLoop = ({ shortRuns }: Backoff): boolean => shortRuns >= CRASH_LOOP_RUNS
+/**
+ * Returns true if the task is in a crash loop that a leftover file could cause. That is ruled out if the loop has
+ * continued in a fresh container, from its first run on.
+ *
+ * @param exits how often the task's process has exited
+ */
+export function mayNeedFreshContainer({ followsCrashLoop }: Task, { shortRuns }: Backoff, exits: number): boolean {
+  const isSameLoop = followsCrashLoop === true && shortRuns >= exits
+  return shortRuns >= CRASH_LOOP_RUNS && !isSameLoop
+}
 
 function needsAnotherNode({ outcome: { cause }, ranMs }: RunEnd): boolean {
   if (cause?.code !== 'evicted') return cause?.code === 'node-fault'

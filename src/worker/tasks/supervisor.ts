@@ -11,9 +11,9 @@ import { hasCode, messageOf } from '../../shared/base/errors.ts'
 import { untilAborted, whenSettled } from '../../shared/base/lifecycle.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import { Waiters } from '../../shared/base/waiters.ts'
-import { isServer, KEPT_EXITS } from '../../shared/service-spec/process.ts'
+import { KEPT_EXITS } from '../../shared/service-spec/process.ts'
 import type { ContainerRun, ContainerRuns, TaskController } from '../executor/contract.ts'
-import { isCrashLoop, mayRestart, NO_BACKOFF, planRestart, type RunEnd } from './restart-plan.ts'
+import { mayNeedFreshContainer, mayRestart, NO_BACKOFF, planRestart, type RunEnd } from './restart-plan.ts'
 import { afterExit, afterFailure, afterSuccess, type Exit, type Outcome } from './transitions.ts'
 
 export interface TaskSupervisorComponents {
@@ -35,7 +35,7 @@ export interface TaskSupervisorComponents {
   report(outcome: Outcome): Promise<void>
 }
 
-/** The pause between two looks at a running container is a quarter of its age, within these limits. */
+/** The pause between two looks at a container that is not ready is a quarter of its age, within these limits. */
 const SHORTEST_PAUSE_MS = 100
 const LONGEST_PAUSE_MS = 60_000
 /** The output of many checks differs each time, and each report is a write. This interval doubles with each one. */
@@ -146,7 +146,7 @@ export class Supervisor {
       try {
         await this.#observe(signal)
         if (this.#mustRestartUnhealthy()) return 'unhealthy'
-        isSettled = this.#process.phase === ProcessPhase.READY && isServer(this.#components.task())
+        isSettled = this.#process.phase === ProcessPhase.READY
       } catch (error) {
         signal.throwIfAborted()
         // A container must not be stopped because the node could not look at it.
@@ -171,17 +171,14 @@ export class Supervisor {
 
   /** Brings the status up to date with the running container. */
   async #observe(signal: AbortSignal): Promise<void> {
-    const { controller, runs } = this.#components
-    const run = await runs.read(signal)
+    const run = await this.#components.runs.read(signal)
     if (run.state !== 'running') return
     const wasReady = this.#wasReady(run)
     if (run.health === 'none' && !wasReady) await this.#untilListening(run, signal)
-    const isListening = !isServer(this.#components.task()) && ((await controller.countSockets?.()) ?? 0) > 0
-    const observed = { ...run, isListening }
     signal.throwIfAborted()
-    if (run.health === 'starting') await this.#reportRun(observed, ProcessPhase.STARTING, STARTING)
-    else if (run.health === 'unhealthy') await this.#reportFailedCheck(observed, wasReady)
-    else await this.#reportRun(observed, ProcessPhase.READY, afterSuccess('start'))
+    if (run.health === 'starting') await this.#reportRun(run, ProcessPhase.STARTING, STARTING)
+    else if (run.health === 'unhealthy') await this.#reportFailedCheck(run, wasReady)
+    else await this.#reportRun(run, ProcessPhase.READY, afterSuccess('start'))
   }
 
   #wasReady({ id }: ContainerRun): boolean {
@@ -204,11 +201,11 @@ export class Supervisor {
     }
   }
 
-  async #reportFailedCheck(run: ObservedRun, wasReady: boolean): Promise<void> {
+  async #reportFailedCheck(run: ContainerRun, wasReady: boolean): Promise<void> {
     const code = wasReady ? 'check-failing' : 'not-healthy-yet'
     const nowMs = this.#components.clock.monotonicMs()
     const isKnown = this.#components.task().status?.cause?.code === code && this.#process.runId === run.id
-    if (isKnown && !run.isListening && nowMs - this.#quote.atMs < this.#quote.intervalMs) return
+    if (isKnown && nowMs - this.#quote.atMs < this.#quote.intervalMs) return
     const intervalMs = Math.max(FIRST_QUOTE_INTERVAL_MS, isKnown ? 2 * this.#quote.intervalMs : 0)
     this.#quote = { atMs: nowMs, intervalMs }
     const error = `its health check ${wasReady ? 'fails' : 'has not passed yet'}: ${run.checkOutput}`
@@ -217,13 +214,12 @@ export class Supervisor {
   }
 
   /** Reports the state of a running container, unless the status already says the same. */
-  async #reportRun(run: ObservedRun, phase: ProcessPhase, outcome: Outcome): Promise<void> {
+  async #reportRun(run: ContainerRun, phase: ProcessPhase, outcome: Outcome): Promise<void> {
     const known = this.#process
     const { state, error } = this.#components.task().status ?? {}
-    const hasListened = known.hasListened || run.isListening === true
-    const isSameProcess = known.phase === phase && known.runId === run.id && known.hasListened === hasListened
+    const isSameProcess = known.phase === phase && known.runId === run.id
     if (isSameProcess && state === outcome.state && error === outcome.error) return
-    const process = { phase, runId: run.id, hasListened, checkTimeMs: run.checkTimeMs, hasKeptFiles: undefined }
+    const process = { phase, runId: run.id, checkTimeMs: run.checkTimeMs, hasKeptFiles: undefined }
     await this.#components.report({ ...outcome, process })
   }
 
@@ -238,7 +234,7 @@ export class Supervisor {
     const exits = [exit, ...known.exits].slice(0, KEPT_EXITS)
     let hasKeptFiles: boolean | undefined
     // Without a result, the task keeps its container.
-    if (isCrashLoop(this.#backoff))
+    if (mayNeedFreshContainer(this.#components.task(), this.#backoff, number))
       await bestEffort('examine the files of a task that keeps failing', async () => {
         hasKeptFiles = await runs.hasKeptFiles()
       })
@@ -246,6 +242,3 @@ export class Supervisor {
     await this.#components.report({ ...RESTARTING, error, cause, process })
   }
 }
-
-/** `isListening` is true if this look has found the task's first socket. */
-type ObservedRun = ContainerRun & { readonly isListening?: boolean }

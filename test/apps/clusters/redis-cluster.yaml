@@ -15,7 +15,9 @@ services:
   create:
     image: redis:7
     restart: 'no'
-    command: redis-cli --cluster create one:6379 two:6379 three:6379 --cluster-yes
+    command: >-
+      sh -c "redis-cli -h one cluster info | grep -q cluster_known_nodes:3 ||
+      redis-cli --cluster create one:6379 two:6379 three:6379 --cluster-yes"
     depends_on:
       one: { condition: service_healthy }
       two: { condition: service_healthy }

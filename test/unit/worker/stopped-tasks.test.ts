@@ -18,7 +18,7 @@ async function findEnd(wasStopped: boolean, fields: DeepPartial<Task> = {}): Pro
   return afterExit(await controller.wait(new AbortController().signal)).state
 }
 
-test('a task that could be a setup completes only if it has exited by itself', async () => {
+test('a task without a restart policy completes only if it has exited by itself', async () => {
   assert.equal(await findEnd(false), TaskState.COMPLETE)
   assert.equal(await findEnd(true), TaskState.FAILED)
 })

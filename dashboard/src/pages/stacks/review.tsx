@@ -3,6 +3,7 @@ import type { ComponentChildren } from 'preact'
 import { useEffect, useRef, useState } from 'preact/hooks'
 import { restoresData } from '../../../../src/shared/api-types/release-texts.ts'
 import {
+  isInProgress,
   type ApplyRequest,
   type ReleasePlan,
   type ReleaseRequest,
@@ -74,6 +75,11 @@ export function ReviewDialog({ stack, propose, onStarted, choices, ...dialog }: 
         throw error
       })
     onStarted?.()
+    const onlyStarts = live.data?.plan.OnlyStarts
+    if (onlyStarts !== undefined && !isInProgress(started)) {
+      navigate(href('stacks', stack))
+      return `Starting ${formatList(onlyStarts)}. That needs no release.`
+    }
     navigate(href('stacks', stack, { tab: 'releases' }))
     return `Release ${started.Number} of ${stack} has started. It continues if you close this page.`
   }

@@ -14,7 +14,6 @@ import { compareStatuses, isFinal } from '../../../shared/service-spec/process.t
 import { recordLocalOrder } from '../../task-rules/stops.ts'
 import { isDead, shouldRun } from '../../task-rules/task-life.ts'
 import type { WriteView } from '../../store/contract.ts'
-import { hasFinishedLate, mayFinish, provesServer } from '../../task-rules/setup.ts'
 
 export interface NodeWrite {
   readonly state?: NodeState
@@ -49,8 +48,6 @@ function mergeStatus(view: WriteView, task: Task, status: TaskStatus, nowMs: num
   const isStale = current !== undefined && compareStatuses(status, current) < 0
   if (isStale && current.process !== undefined) return 'no-news'
   const process = isStale ? undefined : withTimes(status.process, current?.process, nowMs)
-  const service = view.get('service', task.serviceId)
-  if (service && provesServer(service, { ...task, status })) view.update('service', { ...service, setup: undefined })
   if (current !== undefined && (isStale || !isNewStatus(current, status))) {
     const { isConfirmed } = status
     const amended = {
@@ -64,16 +61,12 @@ function mergeStatus(view: WriteView, task: Task, status: TaskStatus, nowMs: num
     view.update('task', { ...task, status: amended })
     return 'written'
   }
-  const isFinishedSetup = status.state === TaskState.COMPLETE && mayFinish(view, service)
   const isRevivable = isFinal(status) && !isDead(task) && shouldRun(task)
   view.update('task', {
     ...task,
-    ...(isFinishedSetup && { isFinishedSetup }),
     ...(isRevivable && { isRevivable }),
     status: { ...status, ...(links && { links }), ...(process && { process }), appliedBy: nodeId, appliedAtMs: nowMs },
   })
-  if (isFinishedSetup && service && hasFinishedLate(view, service))
-    view.update('service', { ...service, setup: { isDone: true } })
   return 'written'
 }
 

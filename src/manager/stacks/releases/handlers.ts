@@ -24,6 +24,7 @@ import { toContentJson, toReleaseJson, toSummary } from './describe.ts'
 import { rollBack, stopWaiting } from './running/ending.ts'
 import { planRelease, type PlannedRelease } from './planning/plan.ts'
 import { watchRoutes } from './planning/routes.ts'
+import { recordStarts } from './running/starts.ts'
 import { watch } from './running/recording.ts'
 import { addRelease, contentOf, isDrivenByLeader, isInProgress, listReleases, releaseId } from './model/records.ts'
 import { isPreparatory, MAX_CONTENT_BYTES, sizeOf } from './model/records.ts'
@@ -220,7 +221,10 @@ export function planOnDraft(
   return store.draft((view) => planRelease({ ...context, view }, request))
 }
 
-/** Plans and stores a release, and returns its number. If nothing has changed, returns the newest release's number. */
+/**
+ * Plans and stores a release, and returns its number. If nothing has changed, only starts the replicas that do not run,
+ * and returns the newest release's number.
+ */
 async function create(parts: ReleaseHandlerParts, request: ReleaseRequest, call: CallContext): Promise<number> {
   const { store, random } = parts
   const { stack, user } = request
@@ -242,10 +246,13 @@ async function create(parts: ReleaseHandlerParts, request: ReleaseRequest, call:
   const planned = planOnDraft(parts, request, call)
   requireConsent(planned.shown, request)
   if (request.git === undefined && store.view((view) => isRepetition(view, stack, planned))) {
-    await store.update((view) => {
+    const repeat = (view: WriteView): void => {
+      if (planned.shown.OnlyStarts !== undefined) requireNoRelease(view, stack)
       if (planned.selection === undefined) renewVariables(view, stack, planned)
       updateTags(view, request, planned)
-    })
+      recordStarts(writerOf(view), planned)
+    }
+    await store.update(repeat, undefined, LARGE_TRANSACTION)
     return planned.number - 1
   }
   const write = (view: WriteView): number => {

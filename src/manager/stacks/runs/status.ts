@@ -10,6 +10,7 @@ import { formatRestriction } from '../../../shared/causes/restrictions.ts'
 import { parsePolicies } from '../../automation/policy.ts'
 import { listOneOffTasks, type OneOffTask } from '../../service-state.ts'
 import type { ReadView } from '../../store/index.ts'
+import { staysFinished } from '../../task-rules/exit-marks.ts'
 import { createdAtMs, isDead, isDrained, isLost, isStuck, stateOf } from '../../task-rules/task-life.ts'
 import { hostnameOf, standingOf } from '../../volumes/index.ts'
 import { referenceOf, serviceNameOf } from '../../volumes/mounts.ts'
@@ -50,7 +51,7 @@ function listStarting(view: ReadView, command: OneOffTask): readonly string[] {
   const hasStarted = (task: Task): boolean => task.desiredState < TaskState.REMOVE && stateOf(task) >= TaskState.RUNNING
   const missing = listOneOffTasks(view, stack).filter((task) => task.oneOff.isDependency && !hasStarted(task))
   const sleeping = listServices(view, stack)
-    .filter(({ spec, setup }) => parsePolicies(spec).scale?.withStack && setup?.isDone !== true)
+    .filter((service) => parsePolicies(service.spec).scale?.withStack && !staysFinished(service))
     .filter(({ id }) => ![...view.tasks({ serviceId: id })].some(hasStarted))
   const unhealthy = command.oneOff.awaitedServices.filter((name) => {
     const service = findService(view, stack, name)

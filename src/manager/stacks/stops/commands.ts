@@ -7,12 +7,18 @@ import { failedPrecondition } from '../../../shared/base/errors.ts'
 import { staysStopped } from '../../../shared/service-spec/stops.ts'
 import { listServices } from '../../stack-index.ts'
 import type { ReadView, WriteView } from '../../store/index.ts'
+import { hasEndedReplicas, hasFinished, needsConsentToRepeat } from '../../task-rules/ended.ts'
 import { canHalt } from '../../task-rules/stops.ts'
 import { listAdoptablePaths, listLiveTasks } from '../releases/model/adoption.ts'
 import { findLiveTask } from '../releases/model/observe.ts'
 import { runsOnce } from '../releases/model/specs.ts'
-import { findNamedServices, readDependencies, withRelatedServices, type Dependencies } from './selection.ts'
-import { hasFinished, listEndedTasks } from './state.ts'
+import {
+  findNamedServices,
+  listLeftovers,
+  readDependencies,
+  withRelatedServices,
+  type Dependencies,
+} from './selection.ts'
 
 export interface StackCommand {
   readonly action: StackAction
@@ -24,13 +30,15 @@ export interface StackCommand {
   readonly dependencies: Dependencies
 }
 
+type StartCommand = Pick<StackCommand, 'user' | 'names' | 'dependencies'>
+
 /** @throws failed-precondition `job-not-startable` and `anonymous-data`; the errors of `findNamedServices` */
 export function planCommand(
   view: ReadView,
   action: StackAction,
   request: StackActionRequest,
   id: string,
-): StackCommand {
+): StackCommand & { readonly unrepeated: readonly string[] } {
   const { stack, user, timeoutSeconds, skipsDependencies, isDown } = request
   const requested = findNamedServices(view, request)
   const named = request.services.length > 0 ? requested : []
@@ -42,17 +50,24 @@ export function planCommand(
 
   const dependencies = readDependencies(view, stack)
   const selected = withRelatedServices(action, requested.map(nameOf), skipsDependencies ? new Map() : dependencies)
+  const leftovers = listLeftovers(view, stack)
   const applies = (service: Service): boolean => {
     if (runsOnce(service.spec)) return action === 'stop' && findLiveTask(view, service.id, true) !== undefined
-    // An import or a migration must not run again only because its stack starts.
-    if (service.stop === undefined && hasFinished(view, service)) return action !== 'stop' && named.includes(service)
+    const isFinished = service.stop === undefined && hasFinished(view, service)
+    if (isFinished && leftovers.includes(nameOf(service)) && !named.includes(service)) return false
+    // A finished service has nothing to stop. But after `down`, its next run gets a new container.
+    if (isFinished && action === 'stop') return isDown && !needsConsentToRepeat(view, service)
     // `restart: true` starts nothing that is stopped.
     return action !== 'restart' || requested.includes(service) || !staysStopped(service)
   }
-  const services = listServices(view, stack).filter((service) => selected.has(nameOf(service)) && applies(service))
+  const lacksConsent = (service: Service): boolean =>
+    action !== 'stop' && service.stop === undefined && !named.includes(service) && needsConsentToRepeat(view, service)
+  const candidates = listServices(view, stack).filter((service) => selected.has(nameOf(service)) && applies(service))
+  const services = candidates.filter((service) => !lacksConsent(service))
+  const unrepeated = candidates.filter(lacksConsent).map(nameOf).sort()
   if (action !== 'start') for (const service of services) requireLastingData(view, service)
   const order = { id, timeoutSeconds, isRestart: action === 'restart' }
-  return { action, isDown, order, user, names: services.map(nameOf).sort(), dependencies }
+  return { action, isDown, order, user, names: services.map(nameOf).sort(), dependencies, unrepeated }
 }
 
 /**
@@ -71,11 +86,17 @@ function requireLastingData(view: ReadView, service: Service): void {
 
 /** Records the command in one of its services. */
 export function recordCommand(view: WriteView, command: StackCommand, service: Service): void {
-  const stop = command.action === 'start' ? planStart(view, command, service) : planStop(command, service)
-  if (stop === undefined) return
+  if (command.action === 'start') {
+    recordStart(view, command, service)
+    return
+  }
   // The current run of a job ends. Only a schedule would begin another, so only a scheduled job stays stopped.
   const jobStatus = service.jobStatus && { ...service.jobStatus, stopped: true }
-  view.update('service', { ...service, jobStatus, stop: runsOnce(service.spec) ? undefined : stop })
+  view.update('service', {
+    ...service,
+    jobStatus,
+    stop: runsOnce(service.spec) ? undefined : planStop(command, service),
+  })
 }
 
 function planStop(command: StackCommand, service: Service): ServiceStop {
@@ -94,15 +115,15 @@ function planStop(command: StackCommand, service: Service): ServiceStop {
   }
 }
 
-/** Returns undefined if all replicas are already meant to run. */
-function planStart(view: ReadView, command: StackCommand, service: Service): ServiceStop | undefined {
-  if (service.stop === undefined && listEndedTasks(view, service).length === 0) return undefined
+/** Records nothing if all replicas are already meant to run. */
+export function recordStart(view: WriteView, command: StartCommand, service: Service): void {
+  if (service.stop === undefined && !hasEndedReplicas(view, service)) return
   // Replicas that have ended by themselves wait for their dependencies too. This record stops no slot meanwhile.
   const stop = service.stop ?? ServiceStop.create({ order: {}, specVersion: service.specVersion })
-  return { ...stop, start: toStart(command, service) }
+  view.update('service', { ...service, stop: { ...stop, start: toStart(command, service) } })
 }
 
-function toStart({ names, dependencies, user }: StackCommand, service: Service): ServiceStop['start'] {
+function toStart({ names, dependencies, user }: StartCommand, service: Service): ServiceStop['start'] {
   const declared = dependencies.get(nameOf(service)) ?? []
   return { user, exceptSlots: [], needs: declared.filter((need) => names.includes(need.service)) }
 }

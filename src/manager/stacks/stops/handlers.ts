@@ -36,7 +36,7 @@ export function stopHandlers({ store, random }: { readonly store: Store; readonl
       }),
     )
     await Promise.all(writes)
-    return { services: command.names }
+    return { services: command.names, unrepeated: command.unrepeated }
   }
 
   return {

@@ -5,11 +5,10 @@ import type { Logger } from '../../../shared/base/logger.ts'
 import { RoundLoop, type Cleanup } from '../../round-loop.ts'
 import type { Change, Store, WriteView } from '../../store/index.ts'
 import { stackOf } from '../../../shared/base/stack-labels.ts'
-import { runAgain } from '../../task-rules/revival.ts'
-import { withUnfinishedSetup } from '../../task-rules/setup.ts'
+import { listEndedTasks, runAgain, withStart } from '../../task-rules/ended.ts'
 import { pruneStop } from '../../task-rules/stops.ts'
 import { stackOfSpec } from '../releases/model/records.ts'
-import { isStopping, listAwaitedDependencies, listAwaitedDependents, listEndedTasks } from './state.ts'
+import { isStopping, listAwaitedDependencies, listAwaitedDependents } from './state.ts'
 
 /** Keeps a transaction below the store's limit. The other tasks follow in the next round. */
 const TASKS_PER_ROUND = 50
@@ -76,13 +75,14 @@ function advance(view: WriteView, id: string): void {
 
 /** Ends the stop. A replica that had ended by itself runs again, whatever its restart policy says. */
 function start(view: WriteView, service: Service): void {
+  const started = withStart(view, service)
   const ended = listEndedTasks(view, service)
   for (const task of ended.slice(0, TASKS_PER_ROUND)) runAgain(view, task)
   if (ended.length > TASKS_PER_ROUND) {
-    view.update('service', withUnfinishedSetup(service))
+    view.update('service', started)
     return
   }
   const slots = service.stop?.start?.exceptSlots ?? []
   const stop = slots.length > 0 ? ServiceStop.create({ order: {}, slots, specVersion: service.specVersion }) : undefined
-  view.update('service', { ...withUnfinishedSetup(service), stop })
+  view.update('service', { ...started, stop })
 }

@@ -1,5 +1,5 @@
 /** Chooses the services to which a command applies, as Compose does. Pure. */
-import type { ReleaseDependency, Service } from '../../../../proto/gen/objects.ts'
+import { ReleaseOrigin, type ReleaseDependency, type Service } from '../../../../proto/gen/objects.ts'
 import type { StackActionRequest } from '../../../../proto/gen/stops.ts'
 import { nameOf } from '../../../shared/access/index.ts'
 import type { StackAction } from '../../../shared/api-types/stops.ts'
@@ -7,6 +7,7 @@ import { notFound } from '../../../shared/base/errors.ts'
 import { listServices } from '../../stack-index.ts'
 import type { ReadView } from '../../store/index.ts'
 import { listDeclaredServices } from '../../task-rules/route-needs.ts'
+import { contentOf, listReleases } from '../releases/model/records.ts'
 import { runsOnce } from '../releases/model/specs.ts'
 
 /** The entries of `depends_on`, by the full name of the service that has them. */
@@ -30,6 +31,13 @@ export function readDependencies(view: ReadView, stack: string): Dependencies {
       return [name, [...needs.values()].filter(({ service }) => !jobs.has(service))]
     }),
   )
+}
+
+/** Returns the services that the last deployment of the whole stack has left out: orphans, and inactive profiles. */
+export function listLeftovers(view: ReadView, stack: string): readonly string[] {
+  const last = listReleases(view, stack).find(({ origin, selection }) => origin === ReleaseOrigin.DEPLOY && !selection)
+  const entries = last ? contentOf(view, last).services : []
+  return entries.filter(({ isLeftover }) => isLeftover).map(({ name }) => name)
 }
 
 /**

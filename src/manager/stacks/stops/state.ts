@@ -5,47 +5,17 @@ import { nameOf } from '../../../shared/access/index.ts'
 import type { ServiceState, StackState } from '../../../shared/api-types/stops.ts'
 import { findTaskError, formatTaskError, toPublicError } from '../../../shared/causes/task-sentences.ts'
 import { hasProcess } from '../../../shared/service-spec/process.ts'
-import { staysStopped, toSlotKey } from '../../../shared/service-spec/stops.ts'
-import { effectiveMode } from '../../service-state.ts'
+import { staysStopped } from '../../../shared/service-spec/stops.ts'
 import { listServices } from '../../stack-index.ts'
 import type { ReadView } from '../../store/index.ts'
-import { eligibility } from '../../task-rules/eligibility.ts'
-import { shouldRestart } from '../../task-rules/restart.ts'
-import { findRevivable } from '../../task-rules/revival.ts'
+import { listReplicas, type Replica } from '../../task-rules/ended.ts'
+import { staysFinished } from '../../task-rules/exit-marks.ts'
 import { listStoppingTasks } from '../../task-rules/stops.ts'
-import { isDead, isLost, mayRun, newestFirst, shouldRun, stateOf } from '../../task-rules/task-life.ts'
+import { isLost, mayRun, stateOf } from '../../task-rules/task-life.ts'
 import { formatLostNode } from '../releases/model/observe.ts'
 import { findService, stackOfSpec } from '../releases/model/records.ts'
 import { runsOnce } from '../releases/model/specs.ts'
 import { readDependencies } from './selection.ts'
-
-interface Replica {
-  /** The task that is meant to run, or else the slot's last one. */
-  readonly task: Task
-  /** The task has ended, and gets no replacement. */
-  readonly hasEnded: boolean
-  /** The task before it, if its node could not start that. */
-  readonly rejected: Task | undefined
-}
-
-function listReplicas(view: ReadView, service: Service): readonly Replica[] {
-  if (service.jobStatus !== undefined) return []
-  const isGlobal = effectiveMode(service)?.$case === 'global'
-  const hasSlot = (task: Task): boolean => {
-    if (!isGlobal) return task.desiredState !== TaskState.REMOVE
-    const fate = eligibility(service, view.get('node', task.nodeId))
-    return fate === 'takes' || (fate === 'keeps' && (task.isRevivable === true || mayRun(task)))
-  }
-  const tasks = [...view.tasks({ serviceId: service.id })].filter(hasSlot).sort(newestFirst)
-  return [...Map.groupBy(tasks, toSlotKey).values()].flatMap((slot) => {
-    const task = slot.find(shouldRun) ?? findRevivable(slot) ?? slot[0]
-    if (task === undefined) return []
-    const previous = slot[slot.indexOf(task) + 1]
-    const isRetry = previous?.specVersion === task.specVersion && stateOf(task) < TaskState.READY
-    const rejected = isRetry && stateOf(previous) === TaskState.REJECTED ? previous : undefined
-    return { task, hasEnded: isDead(task) && !shouldRestart(task, slot), rejected }
-  })
-}
 
 const isComplete = ({ task, hasEnded }: Replica): boolean => hasEnded && stateOf(task) === TaskState.COMPLETE
 
@@ -60,16 +30,6 @@ function wasStarted({ task, hasEnded }: Replica): boolean {
 }
 
 const isOnLostNode = (view: ReadView, task: Task): boolean => mayRun(task) && isLost(view.get('node', task.nodeId))
-
-/** Returns the last task of each replica that has ended, and that its restart policy leaves down. */
-export const listEndedTasks = (view: ReadView, service: Service): readonly Task[] =>
-  listReplicas(view, service).flatMap(({ task, hasEnded }) => (hasEnded ? task : []))
-
-/** Returns true for a one-shot service whose replicas have all exited with 0. */
-export function hasFinished(view: ReadView, service: Service): boolean {
-  const replicas = listReplicas(view, service)
-  return replicas.length > 0 && replicas.every(isComplete)
-}
 
 /** A job without a schedule has no recorded stop: only its current run is ended. */
 const isStoppedJob = ({ spec, jobStatus }: Service): boolean => runsOnce(spec) && jobStatus?.stopped === true
@@ -108,7 +68,7 @@ function findState(view: ReadView, service: Service): ServiceState['State'] {
     return listUnstoppedTasks(view, service).length > 0 ? 'stopping' : 'stopped'
   const replicas = listReplicas(view, service)
   if (service.stop !== undefined || replicas.some(({ task }) => isOnLostNode(view, task))) return 'starting'
-  if (replicas.every(isReady)) return 'ready'
+  if (staysFinished(service) || replicas.every(isReady)) return 'ready'
   return replicas.every(wasStarted) ? 'started' : 'starting'
 }
 
@@ -118,7 +78,7 @@ function findOwnObstacle(view: ReadView, service: Service): string | undefined {
     const [unreachable] = isStopping(view, service) ? [] : listUnstoppedTasks(view, service)
     return unreachable && formatLostNode(view, unreachable)
   }
-  if (service.stop !== undefined) return undefined
+  if (service.stop !== undefined || staysFinished(service)) return undefined
   for (const { task, hasEnded, rejected } of listReplicas(view, service)) {
     if (isOnLostNode(view, task) && task.volumeIds.length > 0) return 'the node that has its data is down'
     const isAboutToRunAgain = task.runsAgain === true && !hasEnded

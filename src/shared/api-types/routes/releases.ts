@@ -426,6 +426,10 @@ export const ReleasePlan = z.object({
   Token: z.optional(TEXT),
   /** With `Run`: whether the command needs this release. Otherwise, send the request as the run's `Project`. */
   NeedsRelease: z.optional(FLAG),
+  /** Set if nothing happens but the start of these services. The stack may then get no new release. */
+  OnlyStarts: z.optional(TEXTS),
+  /** The finished services that run again only with `repeat=NAME` in `Confirmed`. They were deployed to run once. */
+  Unrepeated: z.optional(TEXTS),
   /** The host directories that the release creates, with their owners. */
   NewHostDirectories: z.optional(z.array(z.object({ NodeID: TEXT, Path: TEXT, UID: z.int(), GID: z.int() }))),
 })

@@ -6,7 +6,7 @@ export const ExportedService = z.object({
   Name: TEXT,
   /** As the Engine API shows it. */
   Spec: JSON_OBJECT,
-  /** False for a job, a setup service, and a service that was deployed without replicas. */
+  /** False for a job, a service that has finished, and a service that was deployed without replicas. */
   IsServer: FLAG,
   /** Its file says `restart: "no"`, which `Spec` does not show. */
   NeverRestarts: z.optional(FLAG),

@@ -46,6 +46,8 @@ export type StackActionRequest = Infer<typeof StackActionRequest>
 export const StackActionReply = z.object({
   /** The full names of the services to which the action applies. */
   Services: TEXTS,
+  /** Those that it skips: they have finished, and were deployed to run only once. A start that names them runs them. */
+  Unrepeated: z.optional(TEXTS),
 })
 
 export const STOP_ROUTES = {

@@ -1,6 +1,7 @@
 /** Effects on a stack's services and their tasks, and on the objects that its file no longer has. */
 import { formatSize } from '../../base/units.ts'
 import { SKIP_TRAFFIC_CHECK, START_STOPPED } from '../../releases/choices.ts'
+import { describeUnrepeated } from '../../releases/repeats.ts'
 import { defineEffect, defineQuotedEffect } from '../definition.ts'
 
 export const SERVICE_EFFECTS = {
@@ -16,6 +17,11 @@ export const SERVICE_EFFECTS = {
     when: 'a service has [stopped replicas](stop.md)',
     standingConsent: () => START_STOPPED,
     describe: ({ services }) => `the release would start the stopped replicas of ${services.join(', ')}`,
+  }),
+
+  unrepeated: defineEffect<{ stack: string; service: string }>({
+    risk: 'not-applied',
+    describe: describeUnrepeated,
   }),
 
   leftover: defineEffect<{ type: string; name: string }>({

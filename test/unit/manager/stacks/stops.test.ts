@@ -279,17 +279,6 @@ test('a schedule starts nothing that is stopped, and continues after the start',
   assert(scene.starts.length > runs)
 })
 
-test('a one-shot service that has finished runs again only if the start names it', async () => {
-  const scene = await deploy({ services: { seed: { lacksPolicy: true, exits: 0 }, web: {} } })
-  const countRuns = (): number => scene.starts.filter(({ service }) => service === 'shop_seed').length
-  await act(scene, 'restart')
-  assert.equal(countRuns(), 1)
-  await act(scene, 'start', 'seed')
-  await scene.run(10_000)
-  assert.equal(countRuns(), 2)
-  assert.equal(scene.service('shop_seed')?.setup?.isDone, true)
-})
-
 test('docker stop records one slot, and the record ends with that slot', async () => {
   const scene = await deploy(shop({ replicas: 2 }))
   assert(await findReplica(scene, 'shop_web').stop())

@@ -81,7 +81,7 @@ export function isRestart(view: ReadView, release: Release): boolean {
   const names = release.steps.filter(isChange).map(({ name }) => name)
   const { services } = contentOf(view, release)
   const changed = services.filter(({ name, preStartOf }) => preStartOf === '' && names.includes(name))
-  const restartsAny = changed.some(({ endsStop, isRecreated }) => endsStop === true || isRecreated === true)
+  const restartsAny = changed.some(({ endsStop, startsEnded, isRecreated }) => endsStop ?? startsEnded ?? isRecreated)
   return restartsAny && changed.every(({ spec, before }) => isSameVersion(spec, before))
 }
 

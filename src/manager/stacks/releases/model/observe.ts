@@ -17,6 +17,7 @@ import { isUnhealthy, listEarlierRuns } from '../../../../shared/service-spec/pr
 import { shorten } from '../../../history/changes.ts'
 import { isTaskDirty } from '../../../task-rules/dirty.ts'
 import { eligibility } from '../../../task-rules/eligibility.ts'
+import { staysFinished } from '../../../task-rules/exit-marks.ts'
 import { countKeptTasks } from '../../../task-rules/history-limit.ts'
 import { shouldRestart } from '../../../task-rules/restart.ts'
 import {
@@ -58,6 +59,8 @@ export interface TaskCensus {
   readonly slots: readonly (readonly Task[])[]
 }
 
+const isDone = (task: Task): boolean => isCompletedOneShot(task) && task.runsAgain !== true
+
 /** Counts the tasks of a service by their spec and state. */
 export function observe(view: ReadView, service: Service): TaskCensus {
   const tasks = listCountedTasks(view, service)
@@ -68,7 +71,7 @@ export function observe(view: ReadView, service: Service): TaskCensus {
   const hasLostNode = (task: Task): boolean => task.nodeId !== '' && isLost(view.get('node', task.nodeId))
   const isActiveIn = (task: Task, state: TaskState): boolean =>
     stateOf(task) === state && shouldRun(task) && !hasLostNode(task)
-  const isReady = (task: Task): boolean => isCompletedOneShot(task) || isActiveIn(task, TaskState.RUNNING)
+  const isReady = (task: Task): boolean => isDone(task) || isActiveIn(task, TaskState.RUNNING)
   const hasStarted = (task: Task): boolean => isReady(task) || isActiveIn(task, TaskState.STARTING)
   const isOutdated = (task: Task): boolean =>
     !isDead(task) && task.desiredState <= TaskState.COMPLETE && !isCurrent(task) && !hasLostNode(task)
@@ -78,9 +81,9 @@ export function observe(view: ReadView, service: Service): TaskCensus {
   return {
     service,
     desired: countDesired(view, service),
-    ready: countSlots(isJob ? isCompletedOneShot : isReady),
+    ready: countSlots(isJob ? isDone : isReady),
     started: countSlots(hasStarted),
-    completed: countSlots(isCompletedOneShot),
+    completed: countSlots(isDone),
     outdated: isJob ? 0 : tasks.filter(isOutdated).length,
     slots,
   }
@@ -112,7 +115,7 @@ function createCurrentCheck(view: ReadView, service: Service): (task: Task) => b
 }
 
 function countDesired(view: ReadView, service: Service): number {
-  if (service.setup?.isDone === true) return 0
+  if (staysFinished(service)) return 0
   const mode = effectiveMode(service)
   if (mode?.$case === 'replicated') return mode.value.replicas
   if (mode?.$case === 'replicatedJob') return mode.value.totalCompletions
@@ -163,9 +166,9 @@ export function findFailure(
   tolerance: Tolerance,
 ): ReleaseCause | undefined {
   const { service, slots, desired } = census
-  if (service.setup?.isDone === true) return undefined
+  if (staysFinished(service)) return undefined
   const failures = slots.flatMap((slot) => {
-    if (slot.some(isCompletedOneShot)) return []
+    if (slot.some(isDone)) return []
     const task =
       findLastCrash(context.view, service, slot, tolerance) ??
       findFailureInPlace(slot, tolerance) ??

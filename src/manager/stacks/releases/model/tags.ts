@@ -12,7 +12,7 @@ import { isClusterImage, tagIn } from '../../../../shared/syntax/image-reference
 import { containerOf } from '../../../service-state.ts'
 import { listServices } from '../../../stack-index.ts'
 import type { ReadView, WriteView } from '../../../store/index.ts'
-import { isSetup } from '../../../task-rules/setup.ts'
+import { hasFinished } from '../../../task-rules/ended.ts'
 import { contentOf, listReleases } from './records.ts'
 import { runsOnce } from './specs.ts'
 
@@ -39,7 +39,6 @@ const UNKNOWN_TAG: TagState = { servers: [], released: [], jobs: [], record: und
 
 const digestOf = (version: TagVersion | undefined): string => digestIn(version?.reference ?? '')
 const tagOf = (version: TagVersion | undefined): string => tagIn(version?.reference ?? '')
-const isOneShot = (service: Service): boolean => runsOnce(service.spec) || isSetup(service)
 const listRecords = (view: ReadView, stack: string): readonly TagRecord[] => view.get('stackTags', stack)?.records ?? []
 
 /** Returns the versions of a service's image and mounted images. A digest that the Compose file names is left out. */
@@ -67,6 +66,7 @@ const listCompleteReleases = (view: ReadView, stack: string) =>
   listReleases(view, stack).filter(({ state }) => state === ReleaseState.COMPLETE)
 
 function readStates(view: ReadView, stack: string): ReadonlyMap<string, TagState> {
+  const isOneShot = (service: Service): boolean => runsOnce(service.spec) || hasFinished(view, service)
   const oneShots = listServices(view, stack).filter(isOneShot)
   const oneShotNames = new Set(oneShots.map(nameOf))
   const released = new Map<string, readonly HeldVersion[]>()
@@ -77,7 +77,7 @@ function readStates(view: ReadView, stack: string): ReadonlyMap<string, TagState
     for (const [tag, held] of groupByTag(entries)) if (!released.has(tag)) released.set(tag, held)
   }
 
-  const servers = groupByTag(listServices(view, stack).filter((service) => !isOneShot(service)))
+  const servers = groupByTag(listServices(view, stack).filter((service) => !oneShots.includes(service)))
   const jobs = groupByTag(oneShots)
   const records = new Map(listRecords(view, stack).map((record) => [tagOf(record.version), record]))
   const tags = new Set([...servers.keys(), ...released.keys(), ...jobs.keys(), ...records.keys()])

@@ -17,8 +17,11 @@ import { addService, changeService, loginFor } from '../../../control/services.t
 import { validateServiceSpec } from '../../../control/validate/service.ts'
 import { containerOf } from '../../../service-state.ts'
 import { removeService, type SpecChange } from '../../../service-versions.ts'
-import type { WriteView } from '../../../store/index.ts'
-import { isSetup, findChosenCondition } from '../../../task-rules/setup.ts'
+import type { ReadView, WriteView } from '../../../store/index.ts'
+import { afterRollback, hasFinished } from '../../../task-rules/ended.ts'
+import { staysFinished, withFileRules } from '../../../task-rules/exit-marks.ts'
+import { isSameTask } from '../../../task-rules/same-spec.ts'
+import { findChosenCondition } from '../../../task-rules/servers.ts'
 import { mayStartFirst } from '../../../task-rules/start-first.ts'
 import { withPermissionToLeave } from '../../../volumes/index.ts'
 import { listServices } from '../../../stack-index.ts'
@@ -91,6 +94,9 @@ export function deployService(
   const warnings = current
     ? changeService(actor.view, current, toUpdate(spec), causeOf(writer, 'updated'))
     : addService(actor.view, id, spec, causeOf(writer, 'created'), findStackTraits(writer))
+  // A user who removes the restart key means the default, whatever the service has been before.
+  const dropsPolicy = findChosenCondition(current?.spec) !== undefined && findChosenCondition(spec) === undefined
+  if (current === undefined || dropsPolicy) amend(view, id, (written) => withFileRules(view, written))
   if (entry.leavesData === true) amend(view, id, (written) => withPermissionToLeave(written, true))
   // The stored spec may have kept a volume that the file lacks.
   const stored = find(view, 'service', id)
@@ -145,7 +151,7 @@ export function dropService(writer: Writer, { id }: Service): void {
 }
 
 /**
- * Restores the spec that a service had before the release. A job or a setup service does not run again.
+ * Restores the spec that a service had before the release. A job or a finished service does not run again.
  *
  * A rollback must work even if the stack has lost grants, so only the limits are checked. Otherwise a deployer
  * could free resources in a release, use them elsewhere, and then cancel the release.
@@ -167,9 +173,13 @@ export function restoreService(writer: Writer, entry: ReleaseService, earlier: S
   if (current === undefined) {
     const id = newClusterObjectId(writer.random)
     addService(view, id, spec, change, findStackTraits(writer))
+    amend(view, id, (added) => withFileRules(view, added))
+    keepFinished(view, id, entry)
     return amend(view, id, ({ jobStatus }) => ({ ...toEarlierTraits(entry), jobStatus: stopped(spec, jobStatus) }))
   }
   changeService(view, withPermissionToLeave(current, false), toUpdate(spec), change)
+  // A replica that the release has only started again keeps running.
+  if (staysFinished(current) || !isSameTask(current.spec?.task, spec.task)) keepFinished(view, current.id, entry)
   const wasStartFirst = entry.hasOrder
     ? spec.update?.order === UpdateOrder.START_FIRST
     : mayStartFirst(view, { ...current, spec })
@@ -180,7 +190,7 @@ export function restoreService(writer: Writer, entry: ReleaseService, earlier: S
     // As after an automatic rollback, `service rollback` must not bring the failed version back.
     previousSpec: undefined,
     previousSpecVersion: 0,
-    ...toEarlierTraits(entry, current),
+    ...toEarlierTraits(entry),
     startFirstVersion: startsFirst ? specVersion : undefined,
     jobStatus: stopped(spec, runsOnce(spec) ? current.jobStatus : jobStatus),
     updateStatus: jobStatus
@@ -189,21 +199,23 @@ export function restoreService(writer: Writer, entry: ReleaseService, earlier: S
   }))
 }
 
+/** Keeps a service that had finished before the release from running the spec that a rollback has just written. */
+export function keepFinished(view: WriteView, id: string, { hadFinished }: ReleaseService): void {
+  if (hadFinished === true) amend(view, id, (restored) => afterRollback(view, restored))
+}
+
 /** Returns what a rollback must restore beside the spec. */
-export const readTraits = (service: Service | undefined): Pick<ReleaseService, 'behavedAsInCompose' | 'wasSetup'> => ({
+export const readTraits = (
+  view: ReadView,
+  service: Service | undefined,
+): Pick<ReleaseService, 'behavedAsInCompose' | 'hadFinished'> => ({
   behavedAsInCompose: service?.behavesAsInCompose === true,
-  wasSetup: isSetup(service) || undefined,
+  hadFinished: (service && hasFinished(view, service)) || undefined,
 })
 
-function toEarlierTraits({ behavedAsInCompose, wasSetup }: ReleaseService, current?: Service): Partial<Service> {
-  // A service that has not finished yet, such as a long import, does not become a server by a rollback.
-  const isUnfinished = current?.setup?.mayFinish === true && findChosenCondition(current.spec) === undefined
-  const unfinished = isUnfinished ? current.setup : undefined
-  return {
-    behavesAsInCompose: behavedAsInCompose || undefined,
-    setup: wasSetup === true ? { isDone: true } : unfinished,
-  }
-}
+const toEarlierTraits = ({ behavedAsInCompose }: ReleaseService): Partial<Service> => ({
+  behavesAsInCompose: behavedAsInCompose || undefined,
+})
 
 /** Stops the tasks of a job. Returns false if there is nothing to do. */
 export function stopJob(view: WriteView, service: Service | undefined): boolean {

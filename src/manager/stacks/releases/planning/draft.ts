@@ -34,6 +34,10 @@ export class Draft {
   isPartial = false
   /** The services that the Compose files have, but the request does not. They stay exactly as they are. */
   omitted: ReadonlySet<string> = new Set()
+  /** Set for a user's deployment, which starts the replicas that have ended. A push or a command does not. */
+  userStart: { readonly confirmed: readonly string[] } | undefined
+  /** The finished services that such a deployment skips, for lack of consent. */
+  readonly unrepeated: string[] = []
   /** The restore points that `rollback --data` restores. */
   readonly restored: RestorePoint[] = []
   readonly changes: ReleaseChange[] = []

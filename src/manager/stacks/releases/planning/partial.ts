@@ -53,7 +53,7 @@ export function toOmittedEntry({ writer }: Draft, service: Service): ReleaseServ
   return {
     ...ReleaseService.create({ name, isLeftover: true }),
     ...declared,
-    ...readTraits(service),
+    ...readTraits(writer.view, service),
     wasDatabase: runsDatabase(writer.view, service),
     spec,
     acceptedPorts,

@@ -62,7 +62,7 @@ export interface PlannedRelease extends Pick<
   readonly number: number
   readonly rollbackTo: number
   readonly commit: string
-  /** False if the release would change nothing. */
+  /** False if the release would change nothing, or only start the services in `shown.OnlyStarts`. */
   readonly hasWork: boolean
   /** The plan as the user sees it. */
   readonly shown: ReleasePlan
@@ -95,6 +95,9 @@ export function planRelease(context: PlanContext, request: ReleaseRequest): Plan
   const draft = new Draft(writer, [...context.images], target.$case, context.samples)
   for (const text of request.warnings) draft.report({ kind: 'request-warning', text })
   if (request.confirmed.includes(SKIP_TRAFFIC_CHECK)) draft.report({ kind: 'skipped-traffic-check' })
+
+  const isUsersDeployment = target.$case === 'desired' && target.value.run === undefined && request.git === undefined
+  if (isUsersDeployment) draft.userStart = { confirmed: request.confirmed }
 
   const goal = findGoal(draft, target, request)
   validateStack(writer, goal.desired, { isFromClient: draft.kind === 'desired' })
@@ -195,7 +198,7 @@ function planChanges(draft: Draft, request: ReleaseRequest, desired: DesiredStac
   if (!draft.isRollback) askAboutMistakes(draft, desired, existing, request.openPorts)
   draft.report(...listRouteEffects())
   reportRouteWarnings(draft, steps)
-  return { services, steps, builds, points }
+  return { ...planned, services, steps, points }
 }
 
 function reportRouteWarnings(draft: Draft, steps: readonly ReleaseStep[]): void {
@@ -216,8 +219,9 @@ function finishPlan(
   // This may report one more effect, so it comes before the assessment.
   const content = toContent(draft, desired, plan.services)
   const assessment = assessEffects(draft.effects)
-  const hasWork = changesAnything(draft, plan) || discardsBuild(draft, plan.builds)
-  const isHarmless = !hasWork && repeatsSettings(draft, content)
+  const started = draft.userStart === undefined ? [] : (plan.started ?? [])
+  const hasWork = changesAnything(draft, plan, started) || discardsBuild(draft, plan.builds)
+  const isHarmless = !hasWork && started.length === 0 && repeatsSettings(draft, content)
   const questions = isHarmless ? [] : [...listClientQuestions(desired), ...assessment.questions]
   const consent = planConsent(view, request, questions)
   const reviewed = [rollbackTo, draft.changes, questions.map(({ ID, Text, facts }) => ({ ID, Text, facts }))]
@@ -235,6 +239,8 @@ function finishPlan(
       Questions: questions.map(toApiQuestion),
       Token: consent.missingToken,
       ...(desired.run !== undefined && { NeedsRelease: hasWork }),
+      ...(!hasWork && started.length > 0 && { OnlyStarts: started }),
+      ...(draft.unrepeated.length > 0 && { Unrepeated: draft.unrepeated }),
       ...(draft.hostDirectories.length > 0 && { NewHostDirectories: draft.hostDirectories }),
     },
     acceptedRisks: consent.acceptedRisks,
@@ -249,9 +255,13 @@ function finishPlan(
   }
 }
 
-function changesAnything({ changes, preparations, hostDirectories }: Draft, { steps }: StackPlan): boolean {
-  const hasSteps = steps.some(({ kind }) => kind !== StepKind.DISTRIBUTE)
-  return hasSteps || [changes, preparations, hostDirectories].some(({ length }) => length > 0)
+/** @param started the services whose start does not count */
+function changesAnything(draft: Draft, { steps }: StackPlan, started: readonly string[]): boolean {
+  const hasSteps = steps.some(({ kind, name }) =>
+    kind === StepKind.UPDATE ? !started.includes(name) : kind !== StepKind.DISTRIBUTE && kind !== StepKind.WATCH,
+  )
+  const changes = draft.changes.filter(({ Kind, Name }) => Kind !== 'service' || !started.includes(Name))
+  return hasSteps || [changes, draft.preparations, draft.hostDirectories].some(({ length }) => length > 0)
 }
 
 function listSelected({ onlyBuilds, builds, services }: DesiredStack): readonly string[] {

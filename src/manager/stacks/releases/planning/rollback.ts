@@ -9,7 +9,6 @@ import { ownerOf } from '../../../../shared/base/stack-labels.ts'
 import { describeUnreadableFiles } from '../../../../shared/risks/effects/databases.ts'
 import { loginFor } from '../../../control/services.ts'
 import { isSameService } from '../../../task-rules/same-spec.ts'
-import { isSetup } from '../../../task-rules/setup.ts'
 import { isPaused } from '../../../task-rules/update-status.ts'
 import { withRunningState } from '../../../service-versions.ts'
 import type { ReadView } from '../../../store/index.ts'
@@ -26,7 +25,6 @@ import { baseNameOf, findCurrentVersion, referencesOf } from './files.ts'
 import { withCurrentSlotVolumes } from './slot-volumes.ts'
 import { contentOf, findService, isInProgress, isSameVersion, listReleases } from '../model/records.ts'
 import { isPreparatory, isVerified, specLeftBy, stackOfSpec } from '../model/records.ts'
-import { isSetupAfter } from '../model/setup-steps.ts'
 import { replicasOf, runsOnce, sharesData, withContainer, withManualScaling } from '../model/specs.ts'
 import { planRollbackValues } from './variables/keep.ts'
 import { listFiles, type NewPayloads } from './variables/payloads.ts'
@@ -196,7 +194,7 @@ function differs(draft: Draft, entries: readonly Entry[]): boolean {
 
 /**
  * Returns the target's services with the current secrets, registry credentials and manual scaling, which a rollback
- * preserves. Jobs and setup services keep their current specs.
+ * preserves. Jobs keep their current specs.
  */
 function listRestored(draft: Draft, target: Release): readonly Entry[] {
   const { view, stack } = draft.writer
@@ -205,16 +203,27 @@ function listRestored(draft: Draft, target: Release): readonly Entry[] {
     newest && new Map(contentOf(view, newest).services.map((each) => [each.name, specLeftBy(newest, each)]))
   return contentOf(view, target).services.flatMap(({ spec, ...stored }) => {
     const entry = { ...stored, isLeftover: false }
-    const service = findService(view, stack, entry.name)
-    const current = service?.spec
+    const current = findService(view, stack, entry.name)?.spec
     if (spec === undefined || entry.preStartOf !== '') return []
-    const isOneShot = [spec, current].some(runsOnce) || isSetup(service) || isSetupAfter(target, { ...entry, spec })
-    if (isOneShot) return current ? { ...entry, spec: current } : []
+    if ([spec, current].some(runsOnce)) return current ? { ...entry, spec: current } : []
+    if (current === undefined && hadFinishedAtRemoval(draft, entry.name)) return []
     const secrets = referencesOf('secret', spec).map((reference) => toCurrentSecret(draft, reference, current))
     const registryAuth = loginFor(imageOf(spec), current) || loginFor(imageOf(spec), spec)
     const restored = withCurrentSlotVolumes({ ...entry, spec: withContainer(spec, { secrets, registryAuth }) }, current)
     return { ...entry, spec: withManualScaling(restored, deployed?.get(entry.name), current) }
   })
+}
+
+/** Returns true if the history shows that a removed service had finished. It would run if it were created again. */
+function hadFinishedAtRemoval({ writer: { view, stack } }: Draft, name: string): boolean {
+  for (const release of listReleases(view, stack)) {
+    const entry = contentOf(view, release).services.find((each) => each.name === name)
+    const step = release.steps.find((each) => each.name === name && each.watched)
+    const hasFinished = step ? step.hasFinished : entry?.hadFinished
+    if (hasFinished === true) return true
+    if (entry?.spec !== undefined) return false
+  }
+  return false
 }
 
 /**

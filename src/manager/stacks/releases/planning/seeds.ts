@@ -17,6 +17,7 @@ import { isPlaceholder, isShippedPlaceholder } from '../../../../shared/releases
 import { isPreview } from '../../../previews.ts'
 import { containerOf } from '../../../service-state.ts'
 import { listServices } from '../../../stack-index.ts'
+import { hasFinished } from '../../../task-rules/ended.ts'
 import { isDeletedForSpace, seemsLost } from '../../images/index.ts'
 import { hasDisplacedSeeds } from '../model/commands.ts'
 import { runsOnce, seedsOf, withContainer } from '../model/specs.ts'
@@ -180,7 +181,9 @@ const isCommandWithoutBuild = ({ run, rebuild }: DesiredStack): boolean =>
 
 /** A console must not publish a laptop's unfinished edits, because nothing verifies them or rolls them back. */
 function askAboutLiveFiles(draft: Draft, { volume, seed, reports }: ChangedVolume, existing: readonly Service[]): void {
-  const running = existing.filter(({ spec, stop, setup }) => !runsOnce(spec) && !stop?.isWhole && !setup?.isDone)
+  const running = existing.filter(
+    (each) => !runsOnce(each.spec) && !each.stop?.isWhole && !hasFinished(draft.writer.view, each),
+  )
   const services = running.filter(({ spec }) => seedsOf(spec).has(volume)).map(nameOf)
   const files = [formatPaths(reports, 'written'), formatPaths(reports, 'deleted')].filter(Boolean).join(', ')
   const mayChange = files !== '' || reports.some(({ isUnknown }) => isUnknown)

@@ -10,13 +10,14 @@ import { naming } from '../../../../shared/base/errors.ts'
 import { planBuilds, provenImages, withImages } from '../../images/index.ts'
 import { hasRoutes } from '../../../http-services.ts'
 import { isSameEndpoint, isSameService, isSameTask } from '../../../task-rules/same-spec.ts'
-import { listEndedServers } from '../../../task-rules/revival.ts'
-import { isSetup } from '../../../task-rules/setup.ts'
+import { hasFinished, listEndedServers } from '../../../task-rules/ended.ts'
+import { staysFinished } from '../../../task-rules/exit-marks.ts'
+import { mayFinish } from '../../../task-rules/servers.ts'
 import { isPaused, isStartFirst } from '../../../task-rules/update-status.ts'
 import { containerOf } from '../../../service-state.ts'
 import type { ReadView } from '../../../store/index.ts'
 import { formatRun, isAwaited, listMissingRuns, listStackVolumes, runsDatabase } from '../../../volumes/index.ts'
-import { askAboutStopped, planStart } from './stops.ts'
+import { askAboutStopped, planStart, reportUnrepeated } from './stops.ts'
 import { listServices } from '../../../stack-index.ts'
 import { bringsNewCode, hasDisplacedSeeds } from '../model/commands.ts'
 import { isDeployment } from '../model/data-history.ts'
@@ -30,7 +31,7 @@ import { askAboutUsedServices } from './prunes.ts'
 import { planSlotVolumes } from './slot-volumes.ts'
 import { findService, isSameVersion, listReleases, newStep, releaseId } from '../model/records.ts'
 import { isScheduled, listFieldChanges, listSecretValues, replicasOf, runsOnce } from '../model/specs.ts'
-import { becomesJob, deployService, dropService, readTraits, chooseForceUpdate } from '../model/writes.ts'
+import { becomesJob, deployService, dropService, keepFinished, readTraits, chooseForceUpdate } from '../model/writes.ts'
 import { planOrder, sortServices, type DesiredService, type Movers, type ServiceOrder } from './service-order.ts'
 import { checkPlacement, listChangedVolumes, listIgnoredPasswords, warnOfFailures } from './service-effects.ts'
 import { toOmittedEntry } from './partial.ts'
@@ -43,6 +44,8 @@ interface Outcome {
   readonly differs: boolean
   readonly replacesTasks: boolean
   readonly startsTasks: boolean
+  /** True if the release only starts replicas that are stopped or have ended. */
+  readonly onlyStarts?: boolean
   readonly change: ReleaseChange | undefined
 }
 
@@ -50,6 +53,8 @@ export interface ServicePlan {
   readonly services: readonly ReleaseService[]
   readonly steps: readonly ReleaseStep[]
   readonly builds: readonly ImageBuild[]
+  /** The services that the release starts, but does not change. */
+  readonly started?: readonly string[]
 }
 
 /**
@@ -64,6 +69,7 @@ export function planServices(draft: Draft, desired: DesiredStack, files: ChosenF
   const omitted = unrequested.filter((service) => draft.omitted.has(nameOf(service)))
   const notInFile = unrequested.filter((service) => !omitted.includes(service))
   const pruned = desired.prune ? notInFile : []
+  const dropped = notInFile.map((service) => toDroppedEntry(view, service, desired.prune))
   const order = planOrder(view, withoutOmittedNeeds(draft, all), existing, pruned)
 
   // The draft changes in the same order as the cluster will, so that it finds the same conflicts.
@@ -92,10 +98,11 @@ export function planServices(draft: Draft, desired: DesiredStack, files: ChosenF
   const hadRoutes = existing.some((service) => hasRoutes(service, view))
   return {
     builds,
+    started: written.filter(({ onlyStarts }) => onlyStarts).map(({ entry }) => entry.name),
     services: [
       ...outcomes.flatMap((outcome) => toEntry(outcome, written.includes(outcome))),
       ...omitted.map((service) => toOmittedEntry(draft, service)),
-      ...notInFile.map((service) => toDroppedEntry(service, desired.prune)),
+      ...dropped,
     ],
     steps: [
       ...toImageSteps(desired, written),
@@ -148,9 +155,9 @@ function toFinalSteps(written: readonly Outcome[], order: ServiceOrder, hadRoute
 }
 
 /** Returns the entry of a service that the file no longer has. */
-function toDroppedEntry(service: Service, isPruned: boolean): ReleaseService {
+function toDroppedEntry(view: ReadView, service: Service, isPruned: boolean): ReleaseService {
   const specs = isPruned ? { before: service.spec } : { spec: service.spec, isLeftover: true }
-  return ReleaseService.create({ name: nameOf(service), hasOrder: true, ...readTraits(service), ...specs })
+  return ReleaseService.create({ name: nameOf(service), hasOrder: true, ...readTraits(view, service), ...specs })
 }
 
 const toRemoval = (service: Service): ReleaseStep => newStep(StepKind.REMOVE, nameOf(service))
@@ -214,8 +221,9 @@ function tryOne(draft: Draft, sent: DesiredService, images: readonly string[]): 
     ...withoutNeedlessUserns(draft.writer, sent.spec.task, current),
     forceUpdate: chooseForceUpdate(current, sent),
   }
+  const traits = readTraits(view, current)
   if (draft.untouched.has(sent.name) && current?.spec)
-    return { ...UNCHANGED, current, entry: { ...sent, ...readTraits(current), spec: current.spec } }
+    return { ...UNCHANGED, current, entry: { ...sent, ...traits, spec: current.spec } }
   const { service, warnings } = deployService(draft.writer, { ...sent, spec: { ...sent.spec, task } }, images)
   // These specs come from stored templates, which a deployer may have written.
   const access = draft.kind === 'variables' ? findAdminsAccess(view, stack) : undefined
@@ -225,13 +233,16 @@ function tryOne(draft: Draft, sent: DesiredService, images: readonly string[]): 
   const entry = {
     ...sent,
     spec: service.spec ?? sent.spec,
-    ...readTraits(current),
+    ...traits,
     wasDatabase: current !== undefined && runsDatabase(view, current),
   }
   // These assume a service that keeps running, such as a second server on a volume.
   if (sent.isCommand !== true) for (const text of warnings) draft.report({ kind: 'service-warning', text })
   draft.report(...listChangedVolumes(current?.spec, entry.spec), ...checkPlacement(view, entry))
-  return toOutcome(draft, entry, current, service)
+  if (draft.isRollback) keepFinished(view, service.id, entry)
+  const outcome = toOutcome(draft, entry, current, view.get('service', service.id) ?? service)
+  if (current !== undefined && !outcome.replacesTasks) reportUnrepeated(draft, entry, current)
+  return outcome
 }
 
 /** Compares a service before and after its write to the draft. */
@@ -249,13 +260,16 @@ function toOutcome(draft: Draft, entry: DesiredService, current: Service | undef
     .filter(({ Field }) => Field !== 'ForceUpdate')
     .map((field) => (isPlaceholder(field.After ?? '') ? { ...field, After: '(a new build)' } : field))
   if (entry.wasDatabase) draft.report(...listIgnoredPasswords(entry.name, Fields))
-  const { Effect, ...impact } = findImpact(view, current, service)
+  const { Effect, ...impact } = findImpact(draft, entry, current, service)
   const hasNewLogin = containerOf(current.spec)?.registryAuth !== containerOf(entry.spec)?.registryAuth
   const isSame = isSameService(current.spec, entry.spec)
-  const starts = impact.startsTasks || entry.endsStop === true
+  const starts = impact.startsTasks || entry.endsStop === true || entry.startsEnded === true
+  const onlyStarts = starts && isSame && !hasNewLogin && !impact.replacesTasks
+  // A finished service runs again as a job does, which is no edit of the stack.
+  const Action = onlyStarts && entry.hadFinished === true ? 'run' : about.Action
   const isShown = Kind === 'job' || starts || (!isSame && Fields.length > 0)
-  const change = isShown ? { ...about, Effect: Effect + describeReason(draft, entry), Fields } : undefined
-  return { entry, current, differs: !isSame || hasNewLogin || starts, ...impact, change }
+  const change = isShown ? { ...about, Action, Effect: Effect + describeReason(draft, entry), Fields } : undefined
+  return { entry, current, differs: !isSame || hasNewLogin || starts, onlyStarts, ...impact, change }
 }
 
 /** Says why tasks are replaced, if that does not follow from the changed fields. */
@@ -277,11 +291,15 @@ interface TaskImpact extends Pick<Outcome, 'replacesTasks' | 'startsTasks'> {
   readonly Effect: string
 }
 
+const STARTS_ENDED = 'starts its tasks that have ended'
+const STAYS_FINISHED = 'it has finished, and does not run again'
+
 const replacing = (Effect: string): TaskImpact => ({ Effect, replacesTasks: true, startsTasks: true })
 const starting = (Effect: string): TaskImpact => ({ Effect, replacesTasks: false, startsTasks: true })
 const keeping = (Effect: string): TaskImpact => ({ Effect, replacesTasks: false, startsTasks: false })
 
-function findImpact(view: ReadView, current: Service, next: Service): TaskImpact {
+function findImpact(draft: Draft, entry: DesiredService, current: Service, next: Service): TaskImpact {
+  const { view } = draft.writer
   const before = current.spec?.task
   const desired = next.spec?.task
   // A new placement alone replaces only the tasks that it excludes.
@@ -292,8 +310,9 @@ function findImpact(view: ReadView, current: Service, next: Service): TaskImpact
   if (next.spec && becomesJob(current.spec, next.spec)) return replacing('replaces the service by a job')
   if (runsOnce(next.spec)) return needsNewTasks ? replacing('runs the job again') : keeping('runs the job again')
   if (isScheduled(next)) return keeping(current.stop ? 'resumes its schedule' : 'applies from its next run')
-  if (next.setup?.isDone === true) return keeping('it is done, and does not run again')
-  if (isSetup(current) && !isSetup(next)) return replacing('runs as a server')
+  if (staysFinished(next)) return keeping(entry.startsEnded === true ? STARTS_ENDED : STAYS_FINISHED)
+  if (entry.hadFinished === true && !mayFinish(view, next) && mayFinish(view, current))
+    return replacing('runs as a server')
 
   // A first route puts the tasks on the ingress network, unless a published port has already done that.
   const isInMesh = next.spec?.endpoint?.ports.some(({ mode }) => mode === PublishMode.INGRESS) === true
@@ -301,12 +320,16 @@ function findImpact(view: ReadView, current: Service, next: Service): TaskImpact
   if (needsNewTasks || joinsIngress) return replacing('replaces its tasks')
   if (isPaused(current) || observe(view, current).outdated > 0) return replacing('continues its unfinished update')
   if (current.stop !== undefined) return starting('starts its stopped tasks')
-  if (listEndedServers(view, next).length > 0) return starting('starts its tasks that have ended')
-  if (!isSameTask(before, desired)) return starting('moves the tasks that no longer fit their nodes')
+  const mayStartServers = draft.userStart !== undefined || !isSameService(current.spec, next.spec)
+  if (mayStartServers && listEndedServers(view, next).length > 0) return starting(STARTS_ENDED)
 
   const addedReplicas = countReplicas(next) - countReplicas(current)
-  if (addedReplicas === 0) return keeping('its tasks keep running')
-  return addedReplicas > 0 ? starting('adds or removes tasks') : keeping('adds or removes tasks')
+  const isFinished = hasFinished(view, next)
+  if (!isFinished && !isSameTask(before, desired)) return starting('moves the tasks that no longer fit their nodes')
+  if (addedReplicas !== 0) return (addedReplicas > 0 ? starting : keeping)('adds or removes tasks')
+  // As in Compose, the result of a repeated run does not decide about the deployment, so its step is not watched.
+  if (entry.startsEnded === true) return keeping(STARTS_ENDED)
+  return keeping(isFinished ? STAYS_FINISHED : 'its tasks keep running')
 }
 
 const countReplicas = ({ scaling, spec }: Service): number => scaling?.replicas ?? replicasOf(spec) ?? 0

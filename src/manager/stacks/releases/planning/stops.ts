@@ -1,13 +1,16 @@
 /** Plans which services a release starts or restarts although their specs may be unchanged. */
-import type { ReleaseService } from '../../../../../proto/gen/objects.ts'
+import type { ReleaseService, Service } from '../../../../../proto/gen/objects.ts'
+import { toRepeatConsent } from '../../../../shared/releases/repeats.ts'
+import { hasEndedReplicas, hasFinished, needsConsentToRepeat } from '../../../task-rules/ended.ts'
+import { hasExitsLevel } from '../../../task-rules/exit-marks.ts'
 import { hasDisplacedSeeds } from '../model/commands.ts'
 import { findService } from '../model/records.ts'
 import { runsOnce } from '../model/specs.ts'
 import type { Draft } from './draft.ts'
 
 /**
- * Sets `endsStop`, `wasDown`, `isRecreated` and `followsRestart`. In a rollback, the entry still has the values of the
- * earlier release.
+ * Sets `endsStop`, `startsEnded`, `wasDown`, `isRecreated` and `followsRestart`. In a rollback, the entry still has the
+ * values of the earlier release.
  * @param replaced the services whose tasks the release replaces. It must be complete for this service's dependencies
  */
 export function planStart<Entry extends ReleaseService>(
@@ -17,7 +20,7 @@ export function planStart<Entry extends ReleaseService>(
 ): Entry {
   const { view, stack } = draft.writer
   const current = findService(view, stack, entry.name)
-  const keepsRunning = current !== undefined && current.jobStatus === undefined && current.setup?.isDone !== true
+  const keepsRunning = current !== undefined && current.jobStatus === undefined && !hasFinished(view, current)
   const hasReplacedDependency = entry.dependsOn.some(
     ({ service, restart }) => restart === true && replaced.has(service),
   )
@@ -34,10 +37,25 @@ export function planStart<Entry extends ReleaseService>(
   return {
     ...entry,
     endsStop: endsStop || undefined,
+    startsEnded: (current && mayStartEnded(draft, entry.name, current)) || undefined,
     wasDown: wasDown || undefined,
     isRecreated: isRecreated || undefined,
     followsRestart: followsRestart || undefined,
   }
+}
+
+function mayStartEnded({ writer: { view }, userStart }: Draft, name: string, service: Service): boolean {
+  if (userStart === undefined || !hasExitsLevel(view) || !hasEndedReplicas(view, service)) return false
+  return !needsConsentToRepeat(view, service) || userStart.confirmed.includes(toRepeatConsent(name))
+}
+
+/** Reports a finished service that a user's deployment does not run, because it lacks the consent. */
+export function reportUnrepeated(draft: Draft, { name, startsEnded }: ReleaseService, current: Service): void {
+  const { view, stack } = draft.writer
+  if (draft.userStart === undefined || startsEnded === true || !needsConsentToRepeat(view, current)) return
+  draft.report({ kind: 'unrepeated', stack, service: name })
+  // Below this level, the consent could not be stored.
+  if (hasExitsLevel(view)) draft.unrepeated.push(name)
 }
 
 /** Asks before stopped services start. Somebody may be restoring their files. */

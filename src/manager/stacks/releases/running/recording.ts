@@ -25,7 +25,7 @@ import { nameOf } from '../../../../shared/access/index.ts'
 import type { ReleaseChange } from '../../../../shared/api-types/releases.ts'
 import type { ReleaseCause } from '../../../../shared/causes/releases.ts'
 import { isSameEndpoint, isSameTask } from '../../../task-rules/same-spec.ts'
-import { isSetup } from '../../../task-rules/setup.ts'
+import { hasFinished } from '../../../task-rules/ended.ts'
 import type { ReadView } from '../../../store/index.ts'
 import { findRollbackCause } from './interference.ts'
 import { CRASHES_AT_FIRST_START, isProven, verifyStart, verifyStep } from '../verifying/verify.ts'
@@ -65,7 +65,7 @@ export function record(context: RunContext, stack: string, services: readonly Se
     open.save()
   }
   if (changed.length === 0) return
-  const entries = states.flatMap((state) => toEntry(state, continues) ?? [])
+  const entries = states.flatMap((state) => toEntry(view, state, continues) ?? [])
   const steps = changed.map(({ name, left, service }) => toStep(context, name, left, service))
   store(context, { stack, newest, continues, entries, steps, user: findUser(changed) ?? '' })
 }
@@ -110,19 +110,20 @@ function belongsTo({ release, nowMs }: Run, changed: readonly ServiceState[]): b
 
 /** Returns a service's entry for the recorded release, or undefined if an earlier release removed the service. */
 function toEntry(
+  view: ReadView,
   { name, known, left, service, isChanged }: ServiceState,
   continues: boolean,
 ): ReleaseService | undefined {
   const spec = service?.spec
   const before = isChanged ? left : continues ? known?.before : undefined
   if (spec === undefined && before === undefined) return undefined
-  const wasSetup = isSetup(service) || undefined
-  if (known !== undefined && !isChanged) return { ...known, spec, before, wasSetup }
+  const hadFinished = (service && hasFinished(view, service)) || undefined
+  if (known !== undefined && !isChanged) return { ...known, spec, before, hadFinished }
   // A stored spec does not show which defaults the user wrote explicitly, so infer that from the stored values.
   const hasFailureAction = (spec?.update?.failureAction ?? FailureAction.PAUSE) !== FailureAction.PAUSE
   const hasOrder = spec?.update !== undefined
   const hasRollbackOrder = spec?.rollback !== undefined
-  return { ...ReleaseService.create({ name, hasOrder, hasRollbackOrder, hasFailureAction }), spec, before, wasSetup }
+  return { ...ReleaseService.create({ name, hasOrder, hasRollbackOrder, hasFailureAction }), spec, before, hadFinished }
 }
 
 function toStep({ nowMs }: RunContext, name: string, before: ServiceSpec | undefined, service: Service | undefined) {

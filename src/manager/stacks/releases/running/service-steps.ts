@@ -1,5 +1,12 @@
 /** The steps that run a job, update or remove a service, and watch the new tasks. */
-import { FailureAction, StepKind, StepState, UpdateState, ProcessPhase } from '../../../../../proto/gen/objects.ts'
+import {
+  FailureAction,
+  ReleaseOrigin,
+  StepKind,
+  StepState,
+  UpdateState,
+  ProcessPhase,
+} from '../../../../../proto/gen/objects.ts'
 import type { ReleaseStep, Service, Task } from '../../../../../proto/gen/objects.ts'
 import { EssaimError } from '../../../../shared/base/errors.ts'
 import { type ReleaseCause, formatPublicCause } from '../../../../shared/causes/releases.ts'
@@ -17,13 +24,14 @@ import { awaitPoints } from './point-steps.ts'
 import { startWhenReady, phaseOf } from './readiness.ts'
 import { hasEnded } from '../model/records.ts'
 import { findStepWithoutTasks } from '../verifying/route-reports.ts'
-import { listEndedServers, runAgain } from '../../../task-rules/revival.ts'
+import { listEndedServers, listEndedTasks, runAgain, withStart } from '../../../task-rules/ended.ts'
+import { isSameTask } from '../../../task-rules/same-spec.ts'
 import type { Run } from '../run.ts'
-import { allowFinish, maybeMarkDone } from '../model/setup-steps.ts'
 import { type StepResult, CONTINUE, failed, WROTE } from '../step-result.ts'
 import { noteFewRequests, noteUnseenResponses, awaitsEvidence, verifyTraffic } from '../verifying/traffic.ts'
 import { awaitUpgrade, commitUpgrade } from './upgrades.ts'
-import { awaitNode, awaitPorts, deployService, dropService, stopJob, chooseForceUpdate } from '../model/writes.ts'
+import { amend, awaitNode, awaitPorts, chooseForceUpdate, deployService } from '../model/writes.ts'
+import { dropService, keepFinished, stopJob } from '../model/writes.ts'
 
 /** The number of attempts for a job whose restart policy sets no limit. */
 const JOB_ATTEMPTS = 3
@@ -85,7 +93,6 @@ export function advanceUpdate(run: Run, step: ReleaseStep): StepResult {
 
 function followUpdate(run: Run, step: ReleaseStep, service: Service): StepResult {
   const census = observe(run.view, service)
-  if (maybeMarkDone(run, step, census)) return WROTE
   const cause = verifyStep(run, step, census)
   if (cause !== undefined && failureActionOf(run, step.name) !== FailureAction.CONTINUE) return failed(cause, step.name)
 
@@ -103,7 +110,15 @@ function followUpdate(run: Run, step: ReleaseStep, service: Service): StepResult
     run.end(step)
     notePause(run, step, service)
   }
+  noteFinish(run, step, census)
   return CONTINUE
+}
+
+/** A user who has expected a server would otherwise only see that the release is complete. */
+function noteFinish(run: Run, step: ReleaseStep, { completed, desired }: TaskCensus): void {
+  if (step.hasFinished === true || completed < Math.max(1, desired)) return
+  run.changeStep(step, { hasFinished: true })
+  run.note(`${step.name} has exited with status 0, and stays ended; if it is a server, give it restart: always`)
 }
 
 /**
@@ -125,9 +140,16 @@ function findToleratedFailure(
   return verifyStep(run, step, census, 0)
 }
 
-/** As `docker compose up` does. An import or a migration that has ended does not run again. */
-function startEndedServers({ view }: Run, service: Service): void {
-  for (const task of listEndedServers(view, service).slice(0, MAX_STARTED_TASKS)) runAgain(view, task)
+/** A user's deployment starts all replicas that have ended. Any other release starts those that it waits for. */
+function startEnded(run: Run, step: ReleaseStep, service: Service): void {
+  const { view } = run
+  const { startsEnded, before } = run.entryOf(step.name)
+  if (startsEnded === true) amend(view, service.id, (written) => withStart(view, written))
+  else if (!step.watched) return
+  // After a rollback, the last task may have the very spec that this release brings back.
+  const startsAll = startsEnded === true || !isSameTask(before?.task, service.spec?.task)
+  const ended = startsAll ? listEndedTasks(view, service) : listEndedServers(view, service)
+  for (const task of ended.slice(0, MAX_STARTED_TASKS)) runAgain(view, task)
 }
 
 /** Creates or updates the service of a step. */
@@ -155,8 +177,8 @@ function write(run: Run, step: ReleaseStep): StepResult {
     const { service } = deployService(run.writer, { ...entry, spec: { ...spec, task } })
     commitUpgrade(run, step)
     if (step.watched) awaitPorts(run.view, service)
-    if (step.watched) allowFinish(run, step, service)
-    if (step.watched) startEndedServers(run, service)
+    if (run.release.origin === ReleaseOrigin.ROLLBACK) keepFinished(run.view, service.id, entry)
+    startEnded(run, step, service)
     if (run.isMigration(step)) awaitNode(run.view, service)
     holdUntilStart(run, step.name)
     run.start(step, service.id)

@@ -120,6 +120,16 @@ for (const hasFiles of [false, true])
     assert.equal(countTasks(scene), hasFiles ? 1 : 2)
   })
 
+test('a crash loop gets a fresh container once, and again only after a long run', async () => {
+  const scene = await withWeb({ restart: { delayNs: 0 } })
+  for (let count = 0; count < 40; count++) await crash(scene, 3_000)
+  assert.equal(countTasks(scene), 2)
+  await scene.run(60_000)
+  for (let count = 0; count < 11; count++) await crash(scene, 3_000)
+  await scene.run(3_000)
+  assert.equal(countTasks(scene), 3)
+})
+
 test('a container that crashes several times a second causes few writes', async () => {
   const scene = await withWeb({ restart: { delayNs: 0 } })
   lastStart(scene).worker.containers.withFiles.add(lastStart(scene).taskId)
