@@ -3,7 +3,8 @@ import assert from 'node:assert/strict'
 import { setTimeout as delay } from 'node:timers/promises'
 import { eventually, type TestCluster } from '../cluster.ts'
 import { Checkout, listPaths } from './checkout.ts'
-import { hasData, LAYER_PATH, type Project, type Server, type Step, type StopStep } from './generate.ts'
+import { hasData, LAYER_PATH, WORKER, type Project, type Server, type Step } from './generate.ts'
+import type { StopStep, WorkerExit } from './generate.ts'
 import type { Internet } from './internet.ts'
 import type { Side } from './sides.ts'
 
@@ -74,6 +75,8 @@ export class Deployment {
       case 'clean exit':
         await this.#run(step.server, '(sleep 0.2; kill 1) >/dev/null 2>&1 &')
         return this.#recover([step.server])
+      case 'worker exit':
+        return this.#endAndStartWorker(step)
       case 'failed checks':
         return this.#failChecks(step.server)
       case 'reboot':
@@ -116,6 +119,15 @@ export class Deployment {
     )
     if (step.end === 'deployment') await this.#deploy()
     else await this.#side.command(this.#project, directory, 'start', step.target)
+  }
+
+  async #endAndStartWorker({ end }: WorkerExit): Promise<void> {
+    await this.#run(WORKER, '(sleep 0.2; kill 1) >/dev/null 2>&1 &')
+    await this.#side.waitForExit(this.#project, WORKER)
+    await delay(STOPPED_MS)
+    await assert.rejects(this.#run(WORKER, 'true'), `an ended worker responds with ${this.#side.name}`)
+    if (end === 'deployment') await this.#deploy()
+    else await this.#side.command(this.#project, this.#checkout.directory, end, 'project')
   }
 
   async #recover(servers: readonly string[]): Promise<void> {

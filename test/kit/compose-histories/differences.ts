@@ -103,16 +103,15 @@ export const INTENDED: Readonly<Record<string, (situation: Situation) => boolean
     situation.server?.user !== 'root' &&
     isOnlyInEssaim(situation) &&
     isStoredIn(situation, 'missing directory', 'nested directory', 'home directory', 'host directory'),
-  'A stopped project is started': ({ fact, step, compose, essaim }) =>
-    fact === 'runs' && 'target' in step && step.target === 'project' && compose === '1' && essaim === '0',
   'A stopped project is deployed': ({ fact, step, essaim = '' }) =>
     fact === 'questions' && step.kind === 'stop' && essaim.includes('would start'),
-  'A one-shot service has already run': ({ service, fact, step, compose, essaim, hasReplacedTasks }) =>
+  'A migration has already run': ({ service, fact, step, compose, essaim, hasReplacedTasks }) =>
+    service === 'migration' &&
     fact === 'runs' &&
-    step.kind === 'edit' &&
     compose === '1' &&
     essaim === '0' &&
-    !(service === 'migration' && hasReplacedTasks),
+    step.kind !== 'redeployment' &&
+    !(step.kind === 'edit' && hasReplacedTasks),
   'A mounted directory has files that git does not track': (situation) => {
     const { fact, step, essaim, untracked } = situation
     if (fact === 'questions') return step.kind === 'first deployment' && essaim === '--untracked'

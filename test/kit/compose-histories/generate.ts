@@ -88,11 +88,20 @@ const STOP_STEPS: readonly StopStep[] = [
   { kind: 'restart', target: 'container' },
 ]
 
+/** The project's worker exits with 0, as one does that has a limit of jobs. The user brings it back with `end`. */
+export interface WorkerExit {
+  readonly kind: 'worker exit'
+  readonly end: 'deployment' | 'start' | 'restart'
+}
+
+export const WORKER = 'worker'
+
 export type ProjectStep =
   | { readonly kind: 'first deployment' | 'redeployment' }
   /** With `isFromFreshClone`, a colleague deploys the edit, who has none of the untracked files. */
   | { readonly kind: 'edit'; readonly what: Edit; readonly isFromFreshClone: boolean }
   | StopStep
+  | WorkerExit
   | { readonly kind: 'crash' | 'clean exit' | 'failed checks'; readonly server: string }
 /** The first drain of a round adds a node. Nothing happens to Compose in a drain. */
 export type MachineStep = { readonly kind: 'reboot' } | { readonly kind: 'drain' }
@@ -120,7 +129,22 @@ export function generateRound(seed: number, histories: number): Round {
   for (const kind of pick(random, MACHINE_STEPS)) steps.splice(random.below(steps.length + 1), 0, { kind })
   const stops = projects.map(() => pick(random, STOP_STEPS))
   steps.splice(random.below(steps.length + 1), 0, stops)
-  return { projects, steps: [projects.map(() => ({ kind: 'first deployment' })), ...steps] }
+  const withWorkers = projects.map((project, index) => (index % 2 === 0 ? withWorker(random, project) : project))
+  const exits = withWorkers.map((project) => generateWorkerExit(random, project))
+  steps.splice(random.below(steps.length + 1), 0, exits)
+  return { projects: withWorkers, steps: [projects.map(() => ({ kind: 'first deployment' })), ...steps] }
+}
+
+/** A worker listens on a port, as one with metrics does, but its file does not say that it is a server. */
+function withWorker(random: Random, project: Project): Project {
+  const restart = pick(random, [undefined, undefined, 'on-failure', 'no'] as const)
+  const worker = { ...generateServer(random, project.name, WORKER), isBuilt: false, health: 'none', restart } as const
+  return { ...project, servers: [...project.servers, worker] }
+}
+
+function generateWorkerExit(random: Random, { servers }: Project): ProjectStep {
+  if (!servers.some(({ name }) => name === WORKER)) return { kind: 'edit', what: 'nothing', isFromFreshClone: false }
+  return { kind: 'worker exit', end: pick(random, ['deployment', 'start', 'restart']) }
 }
 
 function generateProject(random: Random, index: number): Project {

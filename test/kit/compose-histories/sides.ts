@@ -29,6 +29,8 @@ export interface Side {
   command(project: Project, directory: string, verb: Verb, target: StopStep['target']): Promise<void>
   /** Does what the user has to do to get servers back that have stopped unexpectedly. */
   recover(project: Project, directory: string, servers: readonly string[]): Promise<void>
+  /** Waits until a service has exited with 0. */
+  waitForExit(project: Project, service: string): Promise<void>
   /** Cuts the power of all machines, and starts them again. */
   reboot(): Promise<void>
   /** Moves the tasks to another node, as far as they can move. */
@@ -104,6 +106,10 @@ export class ComposeSide implements Side {
     }
   }
 
+  waitForExit({ name, servers }: Project, service: string): Promise<void> {
+    return this.#call(servers.find((each) => each.name === service)?.containerName ?? `${name}-${service}-1`, 'wait')
+  }
+
   async reboot(): Promise<void> {
     await this.#engine.host.kill()
     await this.start()
@@ -160,7 +166,7 @@ export class EssaimSide implements Side {
       const answer = result.status === 0 ? undefined : findAnswer(project, result.stderr)
       if (answer === undefined || command.join(' ').includes(answer.join(' '))) {
         assertSuccess(result)
-        for (const name of project.oneShots) await this.#waitUntilIdle(`${project.name}_${name}`)
+        for (const name of project.oneShots) await this.waitForExit(project, name)
         return questions
       }
       questions.push(answer[0] === '--untracked' ? answer[0] : result.stderr)
@@ -172,9 +178,15 @@ export class EssaimSide implements Side {
     await essaim(this.#manager, 'stack', 'rm', '--detach=false', project.name)
   }
 
-  async command({ name, servers }: Project, _directory: string, verb: Verb, target: StopStep['target']): Promise<void> {
+  async command(project: Project, _directory: string, verb: Verb, target: StopStep['target']): Promise<void> {
+    const { name, servers, oneShots } = project
     if (target === 'container') await this.#manager.docker(verb, `${name}_${servers[0].name}.1`)
     else await essaim(this.#manager, 'stack', verb, name)
+    for (const oneShot of oneShots) await this.waitForExit(project, oneShot)
+  }
+
+  waitForExit({ name }: Project, service: string): Promise<void> {
+    return this.#waitUntilIdle(`${name}_${service}`)
   }
 
   /** Only `restart: "no"` keeps a server down. */
@@ -203,13 +215,18 @@ export class EssaimSide implements Side {
     const isTied = projects.some(({ servers }) => servers.some(({ storage }) => storage.includes('host directory')))
     if (!isTied || !result.stderr.includes('wait until it is active again')) assertSuccess(result)
     await this.#manager.docker('node', 'update', '--availability', 'active', name)
+    // With `restart: "no"`, a drain starts only a server again, which here is the one with the published port.
+    for (const project of projects) {
+      const ended = project.servers.slice(1).flatMap((server) => (server.restart === 'no' ? server.name : []))
+      if (ended.length > 0) await essaim(this.#manager, 'stack', 'start', '--no-deps', project.name, ...ended)
+    }
   }
 
   async #waitUntilIdle(service: string, end = 'complete'): Promise<void> {
     const filters = encodeURIComponent(JSON.stringify({ service: [service] }))
     await eventually(`the end of ${service}`, async () => {
       const tasks = (await this.#manager.api('GET', `/tasks?filters=${filters}`)).body as readonly TaskObject[]
-      return tasks.every(({ Status }) => [end, 'shutdown'].includes(Status.State))
+      return tasks.every(({ Status }) => [end, 'complete', 'shutdown'].includes(Status.State))
     })
   }
 
