@@ -27,6 +27,7 @@ import { belongsOn, type NodeCheck } from '../placement/index.ts'
 import type { VolumeStanding } from '../volumes/index.ts'
 import {
   countLostNodes,
+  hasHadItsRun,
   lostNodesDelayMs,
   OLD_TASK_WAIT_MS,
   restartDelayMs,
@@ -171,12 +172,11 @@ export function mayReturn(task: Task, { nodeOf, isDirty, standingOf }: SlotInput
 /** Returns true if the restart policy lets a new task follow this one, or does not apply to it. */
 function mayReplace(task: Task, { tasks, job, stop, nodeOf, standingOf }: SlotInput): boolean {
   if (task.runsAgain === true || (!isDead(task) && (stop !== undefined || task.stop !== undefined))) return true
-  const hasRun = task.status?.process !== undefined
-  if (hasRun && task.supervision?.condition === RestartCondition.NONE && !isServer(task)) return false
+  if (hasHadItsRun(task)) return false
   const node = nodeOf(task)
-  const followsData = !isDead(task) && ['moving', 'evicted'].includes(standingOf(task))
-  const isDrainedServer = !isDead(task) && isDrained(node) && !isLost(node) && isServer(task)
-  return followsData || isDrainedServer || awaitsReboot(task, node) || shouldRestart(task, tasks, job)
+  if (awaitsReboot(task, node) || shouldRestart(task, tasks, job)) return true
+  const followsData = ['moving', 'evicted'].includes(standingOf(task))
+  return !isDead(task) && (followsData || (isServer(task) && isDrained(node) && !isLost(node)))
 }
 
 const UNCHANGED: SlotDecision = {

@@ -3,7 +3,7 @@
  * `maxAttempts` + 1 tasks for this.
  */
 import { RestartCondition, TaskState, type Task, ProcessPhase } from '../../../proto/gen/objects.ts'
-import { findRestartCondition } from '../../shared/service-spec/process.ts'
+import { findRestartCondition, isFinished, isServer } from '../../shared/service-spec/process.ts'
 import { createdAtMs, measureLifeMs, newestFirst, nsToMs, stateOf, lackedRoom, hasNodeFault } from './task-life.ts'
 
 /** Docker's default. */
@@ -34,6 +34,15 @@ export function shouldRestart(task: Task, history: readonly Task[], job = false)
   if (condition === RestartCondition.ON_FAILURE && stateOf(task) === TaskState.COMPLETE) return false
   if (isExcused(task, job) || hasNodeFault(task)) return true
   return maxAttempts === 0 || restartsSoFar(task, history, job, nsToMs(policy?.windowNs ?? 0)) < maxAttempts
+}
+
+/**
+ * Returns true if not even a planned move may run the replica again: it has finished, or it is no server and has begun
+ * the only run that `restart: "no"` allows.
+ */
+export function hasHadItsRun(task: Task): boolean {
+  const hasBegunOnlyRun = task.supervision?.condition === RestartCondition.NONE && task.status?.process !== undefined
+  return isFinished(task) || (hasBegunOnlyRun && !isServer(task))
 }
 
 /** A job may have had effects, such as sending mail, so each of its runs counts. */

@@ -2,7 +2,14 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ControlService } from '../../../../../proto/gen/control.ts'
-import { FailureAction, Maintenance, NodeAvailability, type Service } from '../../../../../proto/gen/objects.ts'
+import {
+  FailureAction,
+  Maintenance,
+  Node,
+  NodeAvailability,
+  TaskState,
+  type Service,
+} from '../../../../../proto/gen/objects.ts'
 import { GitCommit } from '../../../../../proto/gen/releases.ts'
 import { StackActionRequest, type StackActionReply } from '../../../../../proto/gen/stops.ts'
 import { withContainer } from '../../../../../src/manager/stacks/releases/model/specs.ts'
@@ -145,6 +152,18 @@ test('an ended replica stays ended through a drain, a new constraint and the rem
   assert.deepEqual(await listRuns(scene), ['app:1'])
   await act(scene, 'start')
   assert.deepEqual(await listRuns(scene), ['app:1', 'app:1'])
+})
+
+test('a replica that finishes just when its node prepares a reboot does not run again', async () => {
+  const scene = await withSetup()
+  const { taskId, worker } = listStarts(scene)[0]!
+  await scene.write((view) => {
+    // The orchestrator has yet to see the end.
+    view.update('task', { ...view.get('task', taskId)!, desiredState: TaskState.RUNNING })
+    const node = view.get('node', worker.nodeId)!
+    view.update('node', Node.fromPartial({ ...node, eviction: { taskIds: [taskId] } }))
+  })
+  assert.deepEqual(await listRuns(scene), ['app:1'])
 })
 
 test('an ended replica stays ended after a rollback with data has suspended its service', async () => {
