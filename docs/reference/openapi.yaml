@@ -5159,6 +5159,8 @@ components:
         - point-deleted
         - points-missing
         - replicas-missing
+        - start-waiting
+        - stopped-after-reboot
         - not-spread
         - crash-loop
         - unhealthy
@@ -5997,6 +5999,9 @@ components:
         MayExit:
           description: "Compose's `restart: \"no\"`: without a restart policy in `Spec`, the service is never restarted."
           type: boolean
+        RestartsUnlessStopped:
+          description: "Compose's `restart: unless-stopped`: it is no problem if a `docker stop` outlasts a reboot."
+          type: boolean
         HasRestartPolicy:
           description: The file has `deploy.restart_policy`, so a container that turns unhealthy is restarted.
           type: boolean
@@ -6539,6 +6544,9 @@ components:
         Obstacle:
           description: Why it cannot reach the next state now. The cluster keeps trying.
           type: string
+        Warning:
+          description: Names the nodes that are down, and on which a task may still run that the stop does not wait for.
+          type: string
       required:
         - Name
         - State
@@ -6744,6 +6752,11 @@ components:
       properties:
         Services:
           description: "With or without the stack's prefix. Default: all services."
+          type: array
+          items:
+            type: string
+        Exclude:
+          description: The full names of services to leave alone, such as those of inactive profiles.
           type: array
           items:
             type: string
@@ -7165,6 +7178,11 @@ components:
           type: string
         Replicas:
           description: The stopped replicas, such as `shop_web.2`. Absent if all are stopped.
+          type: array
+          items:
+            type: string
+        WaitingFailovers:
+          description: Its replicated volumes that do not fail over until one of their services is started.
           type: array
           items:
             type: string

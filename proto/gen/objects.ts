@@ -878,7 +878,11 @@ export interface ServiceSpec_ComposeKeys {
   /** `deploy.replicas`. */
   readonly hasReplicas: boolean;
   /** `container_name`, by which commands find the replica. */
-  readonly containerName?: string | undefined;
+  readonly containerName?:
+    | string
+    | undefined;
+  /** `restart: unless-stopped`, rather than `always`. Absent before feature level 12. */
+  readonly restartsUnlessStopped?: boolean | undefined;
 }
 
 export interface SpecAuthors {
@@ -934,6 +938,8 @@ export interface StopOrder {
     | undefined;
   /** The proxies hold the service's requests, instead of responding with 503. */
   readonly isRestart: boolean;
+  /** Only in a task that `docker stop` has stopped, from feature level 12: the `boot_id` of its node at that time. */
+  readonly bootId?: string | undefined;
 }
 
 /** A `docker stop` or `docker start` that the task's node has received. */
@@ -941,6 +947,8 @@ export interface LocalOrder {
   /** Counts the orders of one task. */
   readonly number: number;
   readonly isStop: boolean;
+  /** The `boot_id` of the node when it received the order. */
+  readonly bootId?: string | undefined;
 }
 
 export interface JobStatus {
@@ -2165,7 +2173,11 @@ export interface NodeDescription {
    * Its volumes with a device or a plugin, such as a bind of a host directory. Absent if there are none, and before
    * feature level 9.
    */
-  readonly deviceVolumes?: NodeDescription_VolumeNames | undefined;
+  readonly deviceVolumes?:
+    | NodeDescription_VolumeNames
+    | undefined;
+  /** Changes with each start of the machine. Absent before feature level 12. */
+  readonly bootId?: string | undefined;
 }
 
 export interface NodeDescription_Addresses {
@@ -7582,7 +7594,13 @@ export const ServiceSpec = {
 };
 
 function createBaseServiceSpec_ComposeKeys(): ServiceSpec_ComposeKeys {
-  return { neverRestarts: false, hasRestartPolicy: false, hasReplicas: false, containerName: undefined };
+  return {
+    neverRestarts: false,
+    hasRestartPolicy: false,
+    hasReplicas: false,
+    containerName: undefined,
+    restartsUnlessStopped: undefined,
+  };
 }
 
 export const ServiceSpec_ComposeKeys = {
@@ -7598,6 +7616,9 @@ export const ServiceSpec_ComposeKeys = {
     }
     if (message.containerName !== undefined) {
       writer.uint32(3682).string(message.containerName);
+    }
+    if (message.restartsUnlessStopped !== undefined) {
+      writer.uint32(4160).bool(message.restartsUnlessStopped);
     }
     return writer;
   },
@@ -7637,6 +7658,13 @@ export const ServiceSpec_ComposeKeys = {
 
           message.containerName = reader.string();
           continue;
+        case 520:
+          if (tag !== 4160) {
+            break;
+          }
+
+          message.restartsUnlessStopped = reader.bool();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -7655,6 +7683,7 @@ export const ServiceSpec_ComposeKeys = {
     message.hasRestartPolicy = object.hasRestartPolicy ?? false;
     message.hasReplicas = object.hasReplicas ?? false;
     message.containerName = object.containerName ?? undefined;
+    message.restartsUnlessStopped = object.restartsUnlessStopped ?? undefined;
     return message;
   },
 };
@@ -8007,7 +8036,7 @@ export const ServiceStop_Start = {
 };
 
 function createBaseStopOrder(): StopOrder {
-  return { id: "", timeoutSeconds: undefined, isRestart: false };
+  return { id: "", timeoutSeconds: undefined, isRestart: false, bootId: undefined };
 }
 
 export const StopOrder = {
@@ -8020,6 +8049,9 @@ export const StopOrder = {
     }
     if (message.isRestart !== false) {
       writer.uint32(24).bool(message.isRestart);
+    }
+    if (message.bootId !== undefined) {
+      writer.uint32(4162).string(message.bootId);
     }
     return writer;
   },
@@ -8052,6 +8084,13 @@ export const StopOrder = {
 
           message.isRestart = reader.bool();
           continue;
+        case 520:
+          if (tag !== 4162) {
+            break;
+          }
+
+          message.bootId = reader.string();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -8069,12 +8108,13 @@ export const StopOrder = {
     message.id = object.id ?? "";
     message.timeoutSeconds = object.timeoutSeconds ?? undefined;
     message.isRestart = object.isRestart ?? false;
+    message.bootId = object.bootId ?? undefined;
     return message;
   },
 };
 
 function createBaseLocalOrder(): LocalOrder {
-  return { number: 0, isStop: false };
+  return { number: 0, isStop: false, bootId: undefined };
 }
 
 export const LocalOrder = {
@@ -8084,6 +8124,9 @@ export const LocalOrder = {
     }
     if (message.isStop !== false) {
       writer.uint32(16).bool(message.isStop);
+    }
+    if (message.bootId !== undefined) {
+      writer.uint32(4162).string(message.bootId);
     }
     return writer;
   },
@@ -8109,6 +8152,13 @@ export const LocalOrder = {
 
           message.isStop = reader.bool();
           continue;
+        case 520:
+          if (tag !== 4162) {
+            break;
+          }
+
+          message.bootId = reader.string();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -8125,6 +8175,7 @@ export const LocalOrder = {
     const message = createBaseLocalOrder() as any;
     message.number = object.number ?? 0;
     message.isStop = object.isStop ?? false;
+    message.bootId = object.bootId ?? undefined;
     return message;
   },
 };
@@ -16150,6 +16201,7 @@ function createBaseNodeDescription(): NodeDescription {
     userNamespaceProblem: undefined,
     addresses: undefined,
     deviceVolumes: undefined,
+    bootId: undefined,
   };
 }
 
@@ -16214,6 +16266,9 @@ export const NodeDescription = {
     }
     if (message.deviceVolumes !== undefined) {
       NodeDescription_VolumeNames.encode(message.deviceVolumes, writer.uint32(1362).fork()).ldelim();
+    }
+    if (message.bootId !== undefined) {
+      writer.uint32(4162).string(message.bootId);
     }
     return writer;
   },
@@ -16365,6 +16420,13 @@ export const NodeDescription = {
 
           message.deviceVolumes = NodeDescription_VolumeNames.decode(reader, reader.uint32());
           continue;
+        case 520:
+          if (tag !== 4162) {
+            break;
+          }
+
+          message.bootId = reader.string();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -16409,6 +16471,7 @@ export const NodeDescription = {
     message.deviceVolumes = (object.deviceVolumes !== undefined && object.deviceVolumes !== null)
       ? NodeDescription_VolumeNames.fromPartial(object.deviceVolumes)
       : undefined;
+    message.bootId = object.bootId ?? undefined;
     return message;
   },
 };

@@ -156,6 +156,7 @@ export interface ProblemList_StoppedService {
   readonly name: string;
   readonly stack: string;
   readonly replicas: readonly string[];
+  readonly waitingFailovers: readonly string[];
 }
 
 /** See `NewerImages` in src/shared/api-types/routes/status.ts. */
@@ -1337,7 +1338,7 @@ export const ProblemList = {
 };
 
 function createBaseProblemList_StoppedService(): ProblemList_StoppedService {
-  return { name: "", stack: "", replicas: [] };
+  return { name: "", stack: "", replicas: [], waitingFailovers: [] };
 }
 
 export const ProblemList_StoppedService = {
@@ -1350,6 +1351,9 @@ export const ProblemList_StoppedService = {
     }
     for (const v of message.replicas) {
       writer.uint32(26).string(v!);
+    }
+    for (const v of message.waitingFailovers) {
+      writer.uint32(4162).string(v!);
     }
     return writer;
   },
@@ -1382,6 +1386,13 @@ export const ProblemList_StoppedService = {
 
           message.replicas.push(reader.string());
           continue;
+        case 520:
+          if (tag !== 4162) {
+            break;
+          }
+
+          message.waitingFailovers.push(reader.string());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -1399,6 +1410,7 @@ export const ProblemList_StoppedService = {
     message.name = object.name ?? "";
     message.stack = object.stack ?? "";
     message.replicas = object.replicas?.map((e) => e) || [];
+    message.waitingFailovers = object.waitingFailovers?.map((e) => e) || [];
     return message;
   },
 };

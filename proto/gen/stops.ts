@@ -25,6 +25,8 @@ export interface StackActionRequest {
   readonly user: string;
   /** See `Down` of the Engine API's request. */
   readonly isDown: boolean;
+  /** The full names of services to which the action does not apply. */
+  readonly excluded: readonly string[];
 }
 
 export interface StackActionReply {
@@ -35,7 +37,15 @@ export interface StackActionReply {
 }
 
 function createBaseStackActionRequest(): StackActionRequest {
-  return { stack: "", services: [], timeoutSeconds: undefined, skipsDependencies: false, user: "", isDown: false };
+  return {
+    stack: "",
+    services: [],
+    timeoutSeconds: undefined,
+    skipsDependencies: false,
+    user: "",
+    isDown: false,
+    excluded: [],
+  };
 }
 
 export const StackActionRequest = {
@@ -57,6 +67,9 @@ export const StackActionRequest = {
     }
     if (message.isDown !== false) {
       writer.uint32(3440).bool(message.isDown);
+    }
+    for (const v of message.excluded) {
+      writer.uint32(4162).string(v!);
     }
     return writer;
   },
@@ -110,6 +123,13 @@ export const StackActionRequest = {
 
           message.isDown = reader.bool();
           continue;
+        case 520:
+          if (tag !== 4162) {
+            break;
+          }
+
+          message.excluded.push(reader.string());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -130,6 +150,7 @@ export const StackActionRequest = {
     message.skipsDependencies = object.skipsDependencies ?? false;
     message.user = object.user ?? "";
     message.isDown = object.isDown ?? false;
+    message.excluded = object.excluded?.map((e) => e) || [];
     return message;
   },
 };

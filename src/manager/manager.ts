@@ -65,7 +65,7 @@ import { abortOperation } from './volumes/index.ts'
 import { VolumeLoop } from './volumes/loop.ts'
 import { createReportHandlers } from './volumes/reports.ts'
 import { runHandlers, RunLoop } from './stacks/runs/index.ts'
-import { stopHandlers, StopLoop } from './stacks/stops/index.ts'
+import { listWaitingStarts, stopHandlers, StopLoop } from './stacks/stops/index.ts'
 import { EstimateLoop } from './estimates/index.ts'
 import { tagHandlers, TagLoop } from './stacks/tags/index.ts'
 
@@ -199,7 +199,7 @@ class ComposedManager implements Manager {
       issueTicket,
     })
     this.#tagLoop = new TagLoop({ store, clock, logger, registry: this.#tagQueries })
-    const statusSources = { listGitFacts, listMissingBuilders, listNewerImages: this.#tagLoop.listNewerImages }
+    const statusSources = { listGitFacts, listMissingBuilders, listWaitingStarts, listNewerImages: this.#tagLoop.listNewerImages }
     this.#loops = new LeaderLoops({ clock, logger }, this.#leaderLoops())
     const control = withUsers(store, clock, (store) =>
       mount(ControlService, {

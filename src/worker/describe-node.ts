@@ -1,6 +1,7 @@
 /** Describes this node to the cluster. */
 import { arch, cpus, hostname, platform } from 'node:os'
 import { FEATURE_LEVEL } from '../shared/base/feature-level.ts'
+import { currentBootId } from '../shared/base/process-identity.ts'
 import type {
   EngineDescription_Plugin,
   GenericResource,
@@ -74,6 +75,7 @@ export async function describeNode(source: NodeFactsSource, options: NodeFactsOp
     localSubnets: await source.localSubnets(),
     addresses: { values: (await source.addresses()).slice(0, ADDRESSES_LIMIT) },
     featureLevel: FEATURE_LEVEL,
+    bootId: currentBootId(),
     reservedMemoryBytes: options.reservedMemoryBytes,
     tunnelKey: source.tunnelKey(),
     volumes: source.volumes().slice(0, VOLUMES_LIMIT),

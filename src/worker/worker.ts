@@ -116,6 +116,7 @@ class TaskWorker implements NodeWorker {
         report: (id, status) => this.#report(id, status),
         store: (id, status) => this.#storeStatus(id, status),
         hasManager: () => this.#sessionId !== '',
+        bootId: () => this.#description?.bootId,
         mayStart: (signal) => this.#gate.pass(signal),
         networkSettled: (signal) => this.#network.settled(signal),
         attachments: this.#attachments,

@@ -1,7 +1,7 @@
 /** A stack that users stop and start. After a stop, none of its containers may run until the next start. */
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
-import { PRODUCT, runCommand } from '../kit/cluster.ts'
+import { PRODUCT, runCommand, type CommandResult } from '../kit/cluster.ts'
 import type { Machine } from './machine.ts'
 import { containersOf } from './view.ts'
 import type { World } from './world.ts'
@@ -16,8 +16,11 @@ export class StoppedStack {
   checks = 0
   readonly #world: World
   readonly #network: string
-  /** A new object for each stop that has succeeded. Undefined while the stack may run. */
-  #stop: object | undefined
+  /**
+   * A new object for each stop that has succeeded, with the machines on which it has left a task that was given up.
+   * Undefined while the stack may run.
+   */
+  #stop: { readonly warnedOf: readonly string[] } | undefined
 
   constructor(world: World, network: string) {
     this.#network = network
@@ -30,9 +33,10 @@ export class StoppedStack {
     const deploy = { replicas: REPLICAS, update_config: { monitor: '1ms' } }
     const app = { image: this.#world.pinnedImage, networks: [this.#network], dns_opt: ['timeout:3'], deploy }
     const file = JSON.stringify({ services: { app }, networks: { [this.#network]: { external: true } } })
-    await this.#world.ledger.change(`service ${SERVICE}`, String(REPLICAS), () =>
-      this.#run(manager, ['deploy', '--confirm=start-stopped', '--compose-file=-'], file),
-    )
+    await this.#world.ledger.change(`service ${SERVICE}`, String(REPLICAS), async () => {
+      const { status } = await this.#run(manager, ['deploy', '--confirm=start-stopped', '--compose-file=-'], file)
+      return status === 0
+    })
     await this.toggle(manager)
     assert(this.#stop, `${STACK} was not stopped`)
   }
@@ -40,7 +44,9 @@ export class StoppedStack {
   /** Starts the stack if it is known to be stopped, and otherwise stops it. */
   async toggle(manager: Machine): Promise<void> {
     if (this.#stop === undefined) {
-      if (await this.#run(manager, ['stop'])) this.#stop = {}
+      const { status, stderr } = await this.#run(manager, ['stop'])
+      const warnedOf = /may still run on the nodes? (.*), which/.exec(stderr)?.[1]?.split(', ') ?? []
+      if (status === 0) this.#stop = { warnedOf }
       return
     }
     this.#stop = undefined
@@ -50,6 +56,7 @@ export class StoppedStack {
   /** @throws if a container of the stopped stack runs on the machine */
   async check(machine: Machine): Promise<void> {
     const stop = this.#stop
+    if (stop?.warnedOf.includes(machine.name) === true) return
     const containers = stop && (await containersOf(machine).catch(() => undefined))
     if (containers === undefined || stop !== this.#stop) return
     const running = containers.find(
@@ -59,13 +66,13 @@ export class StoppedStack {
     this.checks += 1
   }
 
-  async #run(manager: Machine, args: readonly string[], input = ''): Promise<boolean> {
+  async #run(manager: Machine, args: readonly string[], input = ''): Promise<Pick<CommandResult, 'status' | 'stderr'>> {
     const options = { env: { DOCKER_HOST: `unix://${manager.socket}` }, input, timeoutMs: COMMAND_TIMEOUT_MS }
     const { status, stderr } = await runCommand(join(PRODUCT, 'bin/essaim'), ['stack', ...args, STACK], options).catch(
       (error: unknown) => ({ status: 1, stderr: String(error) }),
     )
     const outcome = status === 0 ? '' : ` (failed: ${stderr.trim().replaceAll('\n', ' ').slice(0, 160)})`
     this.#world.say(`  ${manager.name}$ essaim stack ${args.join(' ')} ${STACK}${outcome}`)
-    return status === 0
+    return { status, stderr }
   }
 }

@@ -223,6 +223,24 @@ describe('essaim compose', { skip: composeIsMissing }, () => {
     assert.equal(await run('essaim compose logs'), 'app-1  | one\napp-1  | three')
   })
 
+  test('a command without service names leaves the services of inactive profiles alone', async () => {
+    const quick = { ...QUICK, stop_grace_period: '1s' }
+    const services = { site: quick, admin: { ...quick, profiles: ['tools'] } }
+    users.write('profiles.yaml', JSON.stringify({ name: 'second', services }))
+    users.write('profiles.env', 'COMPOSE_PROFILES=tools')
+    const listRunningAfter = (...commands: readonly string[]): Promise<string> => {
+      const script = commands.map((command) => `compose ${command} >&2`).join('\n')
+      return assertSame(`export COMPOSE_FILE=../profiles.yaml\n${script}
+        compose --profile tools ps --services --status running | sort | xargs`)
+    }
+    assert.equal(await listRunningAfter('--profile tools up -d', 'restart', 'kill', 'stop', 'down'), 'admin')
+    assert.equal(await assertSame('compose -f ../profiles.yaml exec admin cat /starts'), 'start')
+    assert.equal(await listRunningAfter('up -d'), 'admin site')
+    assert.equal(await listRunningAfter('--env-file ../profiles.env stop', 'start'), 'site')
+    assert.equal(await listRunningAfter('--profile tools start'), 'admin site')
+    assert.equal(await listRunningAfter("--profile '*' down"), '')
+  })
+
   test('ps lists no server after down', async () => {
     assert.equal(await assertSame('compose down >&2; compose ps -aq db web console'), '')
   })

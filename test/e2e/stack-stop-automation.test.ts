@@ -66,7 +66,7 @@ test('a rollback with data starts a stopped service on the earlier data', async 
   assert.equal(await sh.run('docker exec undo_app.1 cat /data/schema'), '1')
 })
 
-test('a stopped replica follows its replicated volume in a failover, with the files that were copied into it', async () => {
+test('a stopped replica follows its replicated volume in a forced failover, with the files that were copied into it', async () => {
   const data = { driver: 'replicated', driver_opts: { every: '1s', wait: '12s' } }
   await sh.run('docker node update --availability pause m1')
   await deploy('shop', { services: { db: { ...QUICK, volumes: ['data:/data'] } }, volumes: { data } })
@@ -75,6 +75,8 @@ test('a stopped replica follows its replicated volume in a failover, with the fi
   await sh.run('essaim stack stop shop; echo cold >note; docker cp note shop_db.1:/data/note')
   await untilReplicated(m1, 'shop_data')
   await cluster.host('w1').host.kill()
+  await volumeWhere(m1, 'shop_data', ({ Status }) => Status.includes('waits for the start of its stopped services'))
+  await sh.run('essaim volume failover --force shop_data m1')
   await volumeWhere(m1, 'shop_data', ({ Node }) => Node === 'm1')
   await eventually(
     'the new container',

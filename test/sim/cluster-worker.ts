@@ -59,6 +59,7 @@ export class SimWorker {
   readonly #around: WorkerContext
   /** The tasks as they were at their last start. */
   readonly startedTasks = new Map<string, Task>()
+  #powerCuts = 0
   readonly #kept = new Map<string, Uint8Array>()
 
   constructor(around: WorkerContext, nodeId: string) {
@@ -107,6 +108,7 @@ export class SimWorker {
       dataPathAddress: `10.9.0.${this.place.name.slice(1)}`,
       featureLevel: FEATURE_LEVEL,
       peerAddress: this.peerAddress,
+      bootId: `boot-${this.#powerCuts}`,
     })
   }
 
@@ -115,6 +117,7 @@ export class SimWorker {
     if (!place.isUp) return
     place.isUp = false
     place.hasPower = !power
+    if (power) this.#powerCuts += 1
     place.machine.reset()
     this.#around.wires.ended(place)
     if (power)

@@ -187,6 +187,7 @@ export class SimLeader extends SimProcess {
       isRemoved: () => false,
       lacks: () => '',
       hasFailed: () => false,
+      awaitsStart: () => false,
       obstacle: managers.length < 3 && managers.some(({ id }) => id === ownerId) ? NO_MAJORITY : '',
       operation: operation && { nodeId: operation.nodeId, isTakeover: operation.origin !== undefined },
     }

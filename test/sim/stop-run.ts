@@ -30,7 +30,7 @@ interface Hold {
   readonly service: string
   /** Undefined for all replicas. */
   readonly slot?: string
-  /** Earlier tasks of the slot. `docker stop` promises nothing about them: they may run on a node that is cut off. */
+  /** Tasks that may run on a node that is cut off: the slot's earlier ones, or those that a stop has warned of. */
   readonly exempt: readonly string[]
 }
 
@@ -128,10 +128,19 @@ class StopRun {
       await this.scene.run(cluster.pick([0, 50, 3_000])!)
       const { Services } = await this.#readState()
       const stopped = Services.filter(({ Name, State }) => services.includes(Name) && State === 'stopped')
-      if (action === 'stop') for (const { Name } of stopped) this.#hold({ service: Name, exempt: [] })
+      if (action !== 'stop') return
+      for (const { Name, Warning } of stopped) this.#hold({ service: Name, exempt: this.#listWarnedOf(Name, Warning) })
     } catch {
       if (action !== 'stop') this.#doubtfulUntilMs = cluster.clock.monotonicMs() + SETTLED_MS
     }
+  }
+
+  /** Returns the ids of the service's tasks on the nodes that the warning names. */
+  #listWarnedOf(service: string, warning = ''): readonly string[] {
+    const nodeIds: readonly string[] = warning.match(/\bw\d+\b/g) ?? []
+    const workers = this.scene.cluster.workers.filter(({ nodeId }) => nodeIds.includes(nodeId))
+    const taskIds = workers.flatMap(({ containers }) => containers.containers)
+    return taskIds.filter((id) => this.#findTask(id)?.serviceAnnotations?.name === service)
   }
 
   async #commandReplica(): Promise<void> {

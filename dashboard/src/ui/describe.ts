@@ -28,6 +28,8 @@ export const hasEnded = (task: Task): boolean => ENDED.has(task.Status.State)
 const SERVICE_PROBLEMS: Partial<Record<Problem['Kind'], string>> = {
   'crash-loop': 'Keeps crashing',
   unhealthy: 'Unhealthy',
+  'start-waiting': 'Waits to start',
+  'stopped-after-reboot': 'Still stopped after a reboot',
   'update-paused': 'Update paused',
   'job-failed': 'Failed',
   'release-failed': 'Release failed',

@@ -99,6 +99,7 @@ function toServices(
     HasRestartPolicy = false,
     HasReplicas = false,
     Recreate = false,
+    RestartsUnlessStopped = false,
     ContainerName,
   }: Json.ReleaseService,
   logins: Readonly<Record<string, string>>,
@@ -127,6 +128,7 @@ function toServices(
     hasRestartPolicy: HasRestartPolicy,
     hasReplicas: HasReplicas,
     containerName: ContainerName || undefined,
+    restartsUnlessStopped: RestartsUnlessStopped || undefined,
   }
   // The keys describe replicas, which a job does not have.
   const hasKeys = Object.values(composeKeys).some(Boolean) && entry.spec?.mode?.mode?.$case.endsWith('Job') !== true

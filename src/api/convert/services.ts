@@ -105,12 +105,14 @@ function composeKeysToJson({ spec }: Service): ComposeKeys {
     hasRestartPolicy = false,
     hasReplicas = false,
     containerName,
+    restartsUnlessStopped,
   } = spec?.composeKeys ?? {}
   return {
     NeverRestarts: neverRestarts,
     HasRestartPolicy: hasRestartPolicy,
     HasReplicas: hasReplicas,
     ...(containerName && { ContainerName: containerName }),
+    ...(restartsUnlessStopped && { RestartsUnlessStopped: true }),
   }
 }
 

@@ -51,10 +51,11 @@ async function status(ctx: Caller, deps: StatusRouteDeps): Promise<ClusterStatus
   )
   const Stopped = stopped
     .filter(({ stack }) => maySee(ctx.user, stack))
-    .map(({ name, stack, replicas }) => ({
+    .map(({ name, stack, replicas, waitingFailovers }) => ({
       Name: name,
       Stack: stack,
       ...(replicas.length > 0 && { Replicas: replicas }),
+      ...(waitingFailovers.length > 0 && { WaitingFailovers: waitingFailovers }),
     }))
   const NewerImages = newerImages
     .filter(({ stack }) => maySee(ctx.user, stack))

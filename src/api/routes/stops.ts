@@ -21,6 +21,7 @@ export function stopRoutes({ control }: { readonly control: ControlClient }): re
         const request = {
           stack: params.name,
           services: body.Services ?? [],
+          excluded: body.Exclude ?? [],
           timeoutSeconds: body.Timeout,
           skipsDependencies: body.NoDeps === true,
           isDown: body.Down === true,

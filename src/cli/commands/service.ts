@@ -181,7 +181,8 @@ function formatReplicas(service: ServiceObject): string {
     return `${RunningTasks}/${DesiredTasks} (${CompletedTasks}/${job.TotalCompletions ?? 0} completed)`
   if (service.Spec.Mode?.GlobalJob !== undefined)
     return `${RunningTasks}/${DesiredTasks} (${CompletedTasks}/${DesiredTasks} completed)`
-  if (service.StopStatus !== undefined) return `${RunningTasks}/${DesiredTasks} (stopped)`
+  if (service.StopStatus !== undefined)
+    return `${RunningTasks}/${DesiredTasks} (${service.StopStatus.Starting ? 'waits to start' : 'stopped'})`
   // A service that has finished desires no tasks.
   if (RunningTasks + DesiredTasks === 0 && CompletedTasks > 0) return '0/0 (completed)'
   return `${RunningTasks}/${DesiredTasks}${max > 0 ? ` (max ${max} per node)` : ''}`

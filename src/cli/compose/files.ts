@@ -4,8 +4,9 @@ import { EssaimError } from '../../shared/base/errors.ts'
 import { findComposeFiles } from '../../shared/compose/find.ts'
 import type { Path } from '../../shared/compose/interpolate.ts'
 import { loadComposeFiles, mergeComposeFiles, type ComposeFile } from '../../shared/compose/load.ts'
+import { isEnabled } from '../../shared/compose/profiles.ts'
 import { toDelegation } from '../../shared/compose/stored-values.ts'
-import { tree } from '../../shared/compose/values.ts'
+import { parseList, tree } from '../../shared/compose/values.ts'
 import type { Cli } from '../command.ts'
 import { stackParams } from '../stack/options.ts'
 import type { ProjectSource } from '../stack/source.ts'
@@ -27,9 +28,26 @@ export function hasComposeFile(source: ProjectSource): boolean {
  */
 export function listServiceKeys(source: ProjectSource): readonly string[] {
   if (!hasComposeFile(source)) return []
-  const keepsTemplate = ([section, , key]: Path): boolean => section !== 'include' && key !== 'extends'
-  const merged = mergeComposeFiles(source.paths, { ...source, keepsTemplate })
+  const merged = mergeComposeFiles(source.paths, { ...source, keepsTemplate: addsNoService })
   return Object.keys(tree(merged.tree['services']))
+}
+
+const addsNoService = ([section, , key]: Path): boolean => section !== 'include' && key !== 'extends'
+
+/**
+ * Returns the names of the services in the files that a release of the stack would leave out because of their profiles.
+ * Variables that have nothing to do with that may be missing.
+ *
+ * @throws invalid-argument `compose-file`; permission-denied for a user who may not deploy the stack
+ */
+export async function listInactiveKeys(cli: Cli, source: ProjectSource, stack: string): Promise<readonly string[]> {
+  if (!hasComposeFile(source)) return []
+  const { Variables: stackVariables } = await readStackVariables(cli, stack)
+  const keepsTemplate = (path: Path): boolean => addsNoService(path) && path[2] !== 'profiles'
+  const merged = mergeComposeFiles(source.paths, { ...source, stack, stackVariables, keepsTemplate })
+  return Object.entries(tree(merged.tree['services']))
+    .filter(([, service]) => !isEnabled({ profiles: parseList(tree(service)['profiles']) }, merged.environment))
+    .map(([key]) => key)
 }
 
 /**

@@ -1,5 +1,5 @@
 /** Finds the project of an `essaim compose` command, and the stack that runs it. */
-import { notFound } from '../../shared/base/errors.ts'
+import { hasCode, notFound } from '../../shared/base/errors.ts'
 import type { ComposeFile } from '../../shared/compose/load.ts'
 import { withoutDots } from '../../shared/compose/names.ts'
 import { findProjectName } from '../../shared/compose/project-name.ts'
@@ -9,7 +9,7 @@ import { toComposePath } from '../stack/directory.ts'
 import { checkName } from '../stack/options.ts'
 import { readSource, type ProjectSource } from '../stack/source.ts'
 import type { ServiceObject } from '../swarm-types.ts'
-import { listServiceKeys, loadForStack } from './files.ts'
+import { listInactiveKeys, listServiceKeys, loadForStack } from './files.ts'
 import { confirmOtherProject, requireNoOtherName } from './identity.ts'
 import { listServices } from './replicas.ts'
 
@@ -43,6 +43,8 @@ export type Intent = 'use' | 'interrupt' | 'release'
 export interface OpenedProject extends Project {
   /** The services of the stack when the command began. */
   readonly services: readonly ServiceObject[]
+  /** The user has named it with `-p`. */
+  readonly isNamed: boolean
 }
 
 /**
@@ -55,11 +57,12 @@ export async function openProject(cli: Cli, options: OptionValues, intent: Inten
   const { stack, source } = await findProject(cli, options)
   const services = await listServices(cli, stack)
   if (intent === 'interrupt') cli.stderr.write(`Stack ${stack} on ${describeCluster(cli)}\n`)
-  if (!options['projectName']) {
+  const isNamed = Boolean(options['projectName'])
+  if (!isNamed) {
     if (services.length === 0) await requireNoOtherName(cli, source, stack)
     else if (intent === 'interrupt') await confirmOtherProject(cli, source, { stack, services })
   }
-  return { stack, source, services }
+  return { stack, source, services, isNamed }
 }
 
 /**
@@ -106,6 +109,23 @@ export function findServices(project: OpenedProject, names: readonly string[]): 
     if (listServiceKeys(project.source).includes(withoutDots(name))) return []
     throw notFound('service-not-found', `no such service: ${name}`)
   })
+}
+
+/**
+ * Returns the full names of the stack's services whose profiles are inactive. A command without service names leaves
+ * them alone, because `up` would not start them again.
+ *
+ * @throws the errors of `listInactiveKeys`
+ */
+export async function listInactiveServices(cli: Cli, project: OpenedProject): Promise<readonly string[]> {
+  const { stack, source, services, isNamed } = project
+  const keys = await listInactiveKeys(cli, source, stack).catch((error: unknown) => {
+    // As in Compose, `-p` reaches a project even from a directory whose file is broken.
+    if (isNamed && source.paths.length === 0 && hasCode(error, 'compose-file')) return []
+    throw error
+  })
+  const names = keys.map((key) => toServiceName(project, key))
+  return names.filter((name) => services.some(({ Spec }) => Spec.Name === name))
 }
 
 /**

@@ -6,7 +6,7 @@ import type { Cli, CommandSpec, OptionValues } from '../command.ts'
 import { toLines } from '../output/releases.ts'
 import { NO_DEPS, parseSeconds, runStackAction, TIMEOUT, WAIT, type ActionOptions } from '../stack/stops.ts'
 import { describeUnappliedChanges } from './local-changes.ts'
-import { findServices, openProject, type OpenedProject } from './project.ts'
+import { findServices, listInactiveServices, openProject, type OpenedProject } from './project.ts'
 import { listReplicas, MAX_CONCURRENT_CALLS, toContainerName, type ComposeReplica } from './replicas.ts'
 
 export const stop: CommandSpec = {
@@ -65,13 +65,15 @@ export const kill: CommandSpec = {
   arguments: '[service...]',
   help: 'Kill services and keep them stopped, or send them another signal',
   options: [
-    { flags: '--remove-orphans', hidden: true, help: 'Has no effect, because the whole stack is included anyway' },
+    { flags: '--remove-orphans', hidden: true, help: 'Has no effect, because orphans are included anyway' },
     { flags: '-s, --signal <string>', help: 'Signal to send to the containers', default: 'SIGKILL' },
   ],
   async run(cli, Services, options) {
     const signal = String(options['signal'])
     const project = await openProject(cli, options, 'interrupt')
-    const replicas = await listReplicas(cli, findServices(project, Services))
+    const inactive = Services.length === 0 ? await listInactiveServices(cli, project) : []
+    const services = findServices(project, Services).filter(({ Spec }) => !inactive.includes(Spec.Name))
+    const replicas = await listReplicas(cli, services)
     const running = replicas.filter(({ state }) => state === 'running')
     if (!/^((SIG)?KILL|9)$/i.test(signal)) {
       if (running.length === 0) throw conflict('service-not-running', `no container runs that could get ${signal}`)
@@ -89,8 +91,8 @@ export const readTimeout = ({ timeout }: OptionValues): ActionOptions =>
   typeof timeout === 'string' ? { Timeout: parseSeconds(timeout) } : {}
 
 /**
- * @param options its `Services` have the names of the Compose file
- * @throws not-found `stack`, `service-not-found`; the errors of `runStackAction`
+ * @param options its `Services` have the names of the Compose file. Without any, inactive profiles are left alone
+ * @throws not-found `stack`, `service-not-found`; the errors of `listInactiveServices` and `runStackAction`
  */
 export async function runAction(
   cli: Cli,
@@ -102,7 +104,10 @@ export async function runAction(
   if (project.services.length === 0) throw notFound('stack', `nothing found in stack: ${project.stack}`)
   // As in Compose, progress stays out of the output of a script that also writes a dump.
   const reporting = { ...cli, stdout: cli.stderr }
-  if (names.length === 0) return runStackAction(reporting, project.stack, action, options)
+  if (names.length === 0) {
+    const Exclude = await listInactiveServices(cli, project)
+    return runStackAction(reporting, project.stack, action, { ...options, ...(Exclude.length > 0 && { Exclude }) })
+  }
 
   const undeployed = names.find((name) => findServices(project, [name]).length === 0)
   if (undeployed !== undefined && action !== 'stop')

@@ -4,6 +4,7 @@ import type { ServiceState, StackAction, StackActionRequest } from '../../shared
 import { conflict, invalidArgument, messageOf } from '../../shared/base/errors.ts'
 import { describeUnrepeated } from '../../shared/releases/repeats.ts'
 import type { Cli, CommandSpec, OptionSpec } from '../command.ts'
+import { toLines } from '../output/releases.ts'
 import { announceWait } from '../waiting.ts'
 import { stackParams } from './options.ts'
 import { chooseRepeated } from './repeats.ts'
@@ -80,11 +81,12 @@ async function follow(cli: Cli, { stack, action, isDone, signal }: Goal, names: 
   while (remaining.length > 0) {
     const { Services } = await cli.client().call('GET /stacks/{name}/state', { params: { name: stack } })
     const states = new Map(Services.map((service) => [service.Name, service]))
-    const done = Services.filter((service) => remaining.includes(service.Name) && isDone(service)).map(
-      ({ Name }) => Name,
-    )
-    for (const name of done) cli.stdout.write(`${PARTICIPLES[action]} ${name}\n`)
-    remaining = remaining.filter((name) => !done.includes(name))
+    const done = Services.filter((service) => remaining.includes(service.Name) && isDone(service))
+    for (const { Name, Warning } of done) {
+      cli.stdout.write(`${PARTICIPLES[action]} ${Name}\n`)
+      if (Warning !== undefined) cli.stderr.write(toLines([`WARNING: ${Name}: ${Warning}`]))
+    }
+    remaining = remaining.filter((name) => done.every(({ Name }) => Name !== name))
     if (remaining.length === 0) return
 
     const failures = remaining.flatMap((name) => {

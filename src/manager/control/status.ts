@@ -27,6 +27,7 @@ import {
   type StatusFacts,
   type CheckedService,
   type UndecidedStack,
+  type WaitingStart,
   listStoppedServices,
 } from '../../shared/problems/index.ts'
 import { certificateStates } from '../acme/index.ts'
@@ -46,6 +47,7 @@ import { computeOverview, isReadOnly, toBackupFacts } from '../backup/index.ts'
 import { listSharingServers } from '../volumes/databases.ts'
 import { parseBackupPolicy } from '../backup/policy.ts'
 import { listSplitVolumes } from '../volumes/directories.ts'
+import { listWaitingFailovers } from '../volumes/failovers.ts'
 import { listOnlyCopies } from '../volumes/status.ts'
 import { listAllCredentials } from './credentials.ts'
 import { listCrowdedServices } from './crowded-services.ts'
@@ -58,6 +60,7 @@ interface StatusComponents {
   readonly raft: Pick<RaftNode, 'status'>
   readonly listGitFacts?: (view: ReadView) => readonly GitFacts[]
   readonly listMissingBuilders?: (view: ReadView) => readonly MissingBuilder[]
+  readonly listWaitingStarts?: (view: ReadView) => readonly WaitingStart[]
   readonly listNewerImages?: (view: ReadView) => ProblemList['newerImages']
 }
 
@@ -156,6 +159,8 @@ function collectFacts(view: ReadView, components: StatusComponents, request: Pro
       .map(({ nodeId, reachable }) => ({ nodeId, reachable: reachable || isFollowing })),
     nodes: new Map([...view.list('node')].map((node) => [node.id, node])),
     services,
+    waitingStarts: components.listWaitingStarts?.(view) ?? [],
+    waitingFailovers: listWaitingFailovers(view),
     crowdedServices: listCrowdedServices(view, services),
     exposedServices: listExposedServices(view, services),
     exposedPorts: listUnacceptedPorts(view),

@@ -2,10 +2,10 @@
 import type { VolumeFate } from '../../../proto/gen/forecast.ts'
 import { Takeover, type Volume } from '../../../proto/gen/objects.ts'
 import { newClusterObjectId } from '../../shared/base/ids.ts'
-import { isReady, REPLICATED } from '../../shared/replication/index.ts'
-import { belongsOn, takesTasks } from '../placement/index.ts'
+import { REPLICATED } from '../../shared/replication/index.ts'
 import { volumeKeys } from '../store/index.ts'
 import { hostnameOf } from '../volumes/binding.ts'
+import { awaitsStart, findFailoverNode } from '../volumes/failovers.ts'
 import { servicesUsing } from '../volumes/mounts.ts'
 import { groupOf, needsMove, planMove, startMove } from '../volumes/moves.ts'
 import { abortOperation, destinationOf, startOperation } from '../volumes/operations.ts'
@@ -47,29 +47,15 @@ function move({ draft, nowMs, random }: Scenario, volume: Volume): string | unde
   return undefined
 }
 
-/**
- * Returns why the volume stays, or undefined if its failover has started. If several replicas may take over, the
- * cluster chooses the newest, which is not known before the failure.
- */
+/** Returns why the volume stays, or undefined if its failover has started. */
 function failOver({ draft, random }: Scenario, volume: Volume): string | undefined {
   if (volume.driver?.name !== REPLICATED) return 'this node has the only copy'
-  const { volumes: members, services } = groupOf(draft, volume)
-  const volumes = members.filter(({ removing }) => !removing)
-  const mayTakeOver = (nodeId: string): boolean => {
-    const node = draft.get('node', nodeId)
-    return (
-      node !== undefined &&
-      takesTasks(node) &&
-      services.every(({ spec }) => belongsOn(spec?.task, node)) &&
-      volumes.every(({ replication }) =>
-        replication?.copies.some((replica) => replica.nodeId === nodeId && isReady(replica)),
-      )
-    )
-  }
-  const { copies = [], notice = '' } = volume.replication ?? {}
-  const successor = copies.find(({ nodeId }) => mayTakeOver(nodeId))
-  if (successor === undefined) return `no replica may take over by itself${notice === '' ? '' : `: ${notice}`}`
+  const nodeId = findFailoverNode(draft, volume)
+  const notice = volume.replication?.notice ?? ''
+  if (nodeId === undefined) return `no replica may take over by itself${notice === '' ? '' : `: ${notice}`}`
+  if (awaitsStart(draft, volume)) return 'its services are stopped, so its failover waits for their start'
+  const volumes = groupOf(draft, volume).volumes.filter(({ removing }) => !removing)
   const kind = { $case: 'takeover', value: Takeover.create() } as const
-  startOperation(draft, volumes, { id: newClusterObjectId(random), nodeId: successor.nodeId, kind, fenced: true })
+  startOperation(draft, volumes, { id: newClusterObjectId(random), nodeId, kind, fenced: true })
   return undefined
 }

@@ -12,6 +12,7 @@ import { hasPlugin } from '../../shared/service-spec/plugin-names.ts'
 import * as protocol from '../../shared/replication/index.ts'
 import { belongsOn } from '../placement/index.ts'
 import { volumeKeys, type ReadView } from '../store/index.ts'
+import { awaitsStart } from '../volumes/failovers.ts'
 import { meetsPlacement } from '../volumes/origin.ts'
 import { nameOfNode, servicesUsing } from '../volumes/mounts.ts'
 import type { ReplicaNeeds } from './needs.ts'
@@ -144,6 +145,7 @@ export function toGroup(
         failures.some((each) => each.nodeId === nodeId && !each.cancelled && wallMs - each.atMs < FAILURE_MEMORY_MS),
       ),
     obstacle: findObstacle(view, volumes, tasks) || (isIndispensable(ownerId, voters) ? NO_MAJORITY : ''),
+    awaitsStart: () => volumes.some((volume) => awaitsStart(view, volume)),
     operation:
       operation?.kind?.$case === 'takeover' || operation?.kind?.$case === 'move'
         ? { nodeId: operation.nodeId, isTakeover: operation.kind.$case === 'takeover' }

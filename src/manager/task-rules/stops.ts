@@ -1,10 +1,14 @@
 /** Decides when a stop has taken effect, and records the stops of single replicas. See docs/design/stops.md. Pure. */
 import { ServiceStop, TaskState, type LocalOrder, type Service, type Task } from '../../../proto/gen/objects.ts'
+import { BOOT_IDS_LEVEL } from '../../shared/base/feature-level.ts'
 import { findStopOrder, isStoppedTask, toSlotKey, staysStopped } from '../../shared/service-spec/stops.ts'
 import type { ReadView, WriteView } from '../store/index.ts'
 import { staysFinished, withFurtherRuns } from './exit-marks.ts'
 import { maybeRevive } from './revival.ts'
-import { isDead, mayRun, shouldRun, stateOf } from './task-life.ts'
+import { isDead, isLost, mayRun, shouldRun, stateOf } from './task-life.ts'
+
+/** Limits the text that a node can make the leader store. Linux uses a UUID. */
+const MAX_BOOT_ID_LENGTH = 36
 
 /** Returns true if the node can stop the task's process and keep the task. */
 export function canHalt({ supervision }: Task): boolean {
@@ -23,7 +27,16 @@ function mayHaveProcess(task: Task, orderId: string): boolean {
   return orderId !== '' && task.status?.confirmedStopId !== orderId
 }
 
-/** Returns the tasks of stopped slots that may still have a process, also on nodes that are down. */
+/**
+ * Returns true if the task's node is down, and its service goes on without it: the task has been replaced, or it
+ * belongs to a global service, which does not count such a node.
+ */
+export function isGivenUp(view: ReadView, task: Task): boolean {
+  const isGlobal = task.slot === 0
+  return isLost(view.get('node', task.nodeId)) && (isGlobal || !shouldRun(task))
+}
+
+/** Returns the tasks of stopped slots that may still have a process, also those that are given up. */
 export function listStoppingTasks(view: ReadView, service: Service): readonly Task[] {
   return [...view.tasks({ serviceId: service.id })].filter((task) => {
     const order = findStopOrder(service, toSlotKey(task))
@@ -31,11 +44,11 @@ export function listStoppingTasks(view: ReadView, service: Service): readonly Ta
   })
 }
 
-/** Returns true if no replica of the service has a process, and none is about to get one. */
+/** Returns true if no replica of the service has a process or is about to get one, except for tasks that are given up. */
 export function isFullyStopped(view: ReadView, service: Service): boolean {
-  if (!staysStopped(service) || listStoppingTasks(view, service).length > 0) return false
+  if (!staysStopped(service) || listStoppingTasks(view, service).some((task) => !isGivenUp(view, task))) return false
   return [...view.tasks({ serviceId: service.id })]
-    .filter((task) => shouldRun(task) || mayRun(task))
+    .filter((task) => (shouldRun(task) || mayRun(task)) && !isGivenUp(view, task))
     .every((task) => findStopOrder(service, toSlotKey(task)) !== undefined)
 }
 
@@ -72,8 +85,23 @@ export function recordLocalOrder(view: WriteView, taskId: string, order: LocalOr
 
   const stop = pruneStop(view, service.id, withSlot(service, toSlotKey(task), order.isStop))
   view.update('service', { ...service, stop })
-  if (order.isStop) view.update('task', { ...withStopOrder(acknowledged, stop?.order), desiredState: TaskState.READY })
-  else view.update('task', { ...acknowledged, stop: undefined, desiredState: TaskState.RUNNING })
+  if (!order.isStop) {
+    view.update('task', { ...acknowledged, stop: undefined, desiredState: TaskState.RUNNING })
+    return
+  }
+  const ownOrder = stop?.order && { ...stop.order, bootId: chooseBootId(view, service, task, order) }
+  view.update('task', { ...withStopOrder(acknowledged, ownOrder), desiredState: TaskState.READY })
+}
+
+/**
+ * Returns the `StopOrder.bootId` for a `docker stop`. A replica that `stack stop` has already stopped gets none, because
+ * that stop is meant to outlast a reboot.
+ */
+function chooseBootId(view: ReadView, service: Service, task: Task, order: LocalOrder): string | undefined {
+  if ((view.cluster()?.featureLevel ?? 0) < BOOT_IDS_LEVEL) return undefined
+  const wasStopped = staysStopped(service) && findStopOrder(service, toSlotKey(task)) !== undefined
+  if (wasStopped && task.stop?.bootId === undefined) return undefined
+  return order.bootId?.slice(0, MAX_BOOT_ID_LENGTH)
 }
 
 function isValid({ isStop }: LocalOrder, task: Task, { stop }: Service): boolean {

@@ -11,6 +11,7 @@
 export { bindingOf, claimVolumes, hostnameOf, UNBOUND, type Binding } from './binding.ts'
 export { hasRemoteDatabase, hasSharedLabel, keepExistingSharing, needsStopFirst, runsDatabase } from './databases.ts'
 export { describeStranding, listDisplaced } from './displaced.ts'
+export { expectsFailover } from './failovers.ts'
 export { findVolume, toVolumeReference } from './find.ts'
 export { keepsData, trackedMounts, writableMounts, MOVE_LABEL } from './mounts.ts'
 export { abortOperation } from './operations.ts'

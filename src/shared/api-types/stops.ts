@@ -10,8 +10,11 @@ export type StackAction = (typeof STACK_ACTIONS)[number]
 export function describeStopped(services: readonly StoppedService[]): readonly string[] {
   const stacks = [...new Set(services.map(({ Stack }) => Stack))].sort()
   return stacks.map((stack) => {
-    const names = services.filter(({ Stack }) => Stack === stack).flatMap(({ Name, Replicas }) => Replicas ?? Name)
+    const own = services.filter(({ Stack }) => Stack === stack)
+    const names = own.flatMap(({ Name, Replicas }) => Replicas ?? Name)
     const pronoun = names.length === 1 ? 'it' : 'them'
-    return `Stopped: ${names.sort().join(', ')}. Start ${pronoun} with "essaim stack start ${stack}".`
+    const line = `Stopped: ${names.sort().join(', ')}. Start ${pronoun} with "essaim stack start ${stack}".`
+    const volumes = [...new Set(own.flatMap(({ WaitingFailovers = [] }) => WaitingFailovers))].sort()
+    return volumes.length === 0 ? line : `${line} A failover of ${volumes.join(', ')} waits for that start.`
   })
 }

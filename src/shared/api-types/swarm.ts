@@ -257,6 +257,8 @@ export interface ComposeKeys {
   readonly HasRestartPolicy: boolean
   readonly HasReplicas: boolean
   readonly ContainerName?: string
+  /** `restart: unless-stopped`, rather than `always`. */
+  readonly RestartsUnlessStopped?: boolean
 }
 
 export interface Service extends ObjectMeta, ServiceAutomation {

@@ -31,6 +31,9 @@ export const GRANT_REVIEWS_LEVEL = 11
 /** Needed for the marks of services and tasks that decide what follows an exit. Version 0.5.0 has `Service.setup`. */
 export const EXITS_LEVEL = 12
 
+/** Needed to tell whether a `docker stop` has outlasted a reboot, and whether Docker would have ended it then. */
+export const BOOT_IDS_LEVEL = 12
+
 /**
  * Checks that the cluster supports a feature. Code that sends a request to the leader may have to call this too: a
  * leader with an earlier build does not know the feature, and would drop it instead of refusing it.

@@ -347,7 +347,8 @@ export function withComposeKeys(service: WrittenService, spec: ServiceSpec, keys
   })
   if (needsPolicy) return given<WrittenService>({ ...service, deploy })
   const onFailure = MaxAttempts ? `on-failure:${MaxAttempts}` : 'on-failure'
-  const ofPolicy = Condition === 'any' ? 'always' : onFailure
+  const afterAnyExit = keys.RestartsUnlessStopped === true ? 'unless-stopped' : 'always'
+  const ofPolicy = Condition === 'any' ? afterAnyExit : onFailure
   const withoutPolicy = keys.NeverRestarts ? 'no' : undefined
   return given<WrittenService>({ ...service, deploy, restart: policy ? ofPolicy : withoutPolicy })
 }

@@ -369,6 +369,7 @@ function toService(conversion: Conversion, stack: Stack, prepared: Prepared): Re
     ...(steps.length > 0 && { PreStart: steps.map(([step]) => ({ ...specOf(step) })) }),
     ...(build ? { Build: build } : toPullPolicy(service)),
     ...(service.restart === 'no' && { MayExit: true }),
+    ...(service.restart === 'unless-stopped' && !service.deploy?.restart_policy && { RestartsUnlessStopped: true }),
     ...(service.deploy?.restart_policy !== undefined && { HasRestartPolicy: true }),
     ...(service.deploy?.replicas !== undefined && { HasReplicas: true }),
     ...(service.container_name && { ContainerName: service.container_name }),

@@ -31,6 +31,9 @@ export interface StatusFacts extends ProblemsRequest {
   readonly services: readonly CheckedService[]
   /** Services with a task that has more access than the containment of its stack now allows. */
   readonly exposedServices?: readonly Service[]
+  readonly waitingStarts?: readonly WaitingStart[]
+  /** The replicated volumes that would fail over by themselves if their services were not stopped. */
+  readonly waitingFailovers?: readonly Volume[]
   readonly crowdedServices?: readonly CrowdedService[]
   /** Those that nobody has accepted. */
   readonly exposedPorts?: readonly ExposedPort[]
@@ -129,6 +132,13 @@ export interface CheckedService {
   readonly isJob: boolean
   /** The tasks of each slot or node that should have a task now, the newest first. A job has all of its slots. */
   readonly slots: readonly (readonly Task[])[]
+}
+
+/** A user has asked for the start or the restart of the service, and that has not happened yet. */
+export interface WaitingStart {
+  readonly service: Service
+  /** The services that have yet to fulfil their conditions. Empty while it waits only for processes to stop. */
+  readonly dependencies: readonly Service[]
 }
 
 /** Two services of different stacks whose routers match the same requests. */

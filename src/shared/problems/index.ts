@@ -16,7 +16,7 @@ import { createFinding, type ProblemFinding } from './finding.ts'
 import { findGitProblem } from './git.ts'
 import { toGrantsProblem, toReviewProblem } from './grants.ts'
 import { findCertificateProblems, findRouteProblems } from './http.ts'
-import { withoutStoppedSlots } from './stops.ts'
+import { findStopProblem, withoutStoppedSlots } from './stops.ts'
 import { findKeyProblems, findRootProblems } from './keys.ts'
 import { findMaintenanceProblem } from './maintenance.ts'
 import { findUnfinishedMoves } from './migrations.ts'
@@ -40,6 +40,7 @@ export type {
   RouteConflict,
   UndecidedStack,
   UnreviewedGrant,
+  WaitingStart,
 } from './facts.ts'
 export { formatMessage, formatProblem, toApiProblem } from './finding.ts'
 export { concernsHttp, sumRoutes, toRouteReports } from './http.ts'
@@ -58,7 +59,7 @@ export function findProblems(facts: StatusFacts): readonly Problem[] {
   const { repositories = [] } = facts
   const findings = [
     ...findNodeProblems(facts),
-    ...facts.services.flatMap((service) => findServiceProblem(facts, withoutStoppedSlots(service)) ?? []),
+    ...facts.services.flatMap((service) => findServiceProblem(facts, withoutStoppedSlots(service)) ?? findStopProblem(facts, service) ?? []),
     ...(facts.crowdedServices ?? []).map((crowded) => toSpreadProblem(facts, crowded)),
     ...findContainerProblems(facts),
     ...findStrainProblems(facts),

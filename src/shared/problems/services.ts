@@ -214,7 +214,8 @@ function runs({ nodes }: StatusFacts, tasks: Slot): boolean {
   return tasks.some((task) => toState(task) === TaskState.RUNNING && !isDown(nodes.get(task.nodeId)))
 }
 
-const isOut = (facts: StatusFacts, slots: readonly Slot[]): boolean => !slots.some((tasks) => runs(facts, tasks))
+/** Returns true if none of the slots has a task that runs. */
+export const isOut = (facts: StatusFacts, slots: readonly Slot[]): boolean => !slots.some((tasks) => runs(facts, tasks))
 
 function findVolumes({ volumes }: StatusFacts, name: string): readonly Volume[] {
   return volumes.filter(({ claims }) => claims.some(({ serviceName }) => serviceName === name))

@@ -23,6 +23,8 @@ export interface Group {
   hasFailed(nodeId: string): boolean
   /** Why no other node can take over by itself, as a clause. '' if one can. */
   readonly obstacle: string
+  /** Returns whether a user has stopped its services. Unlike with an obstacle, its replicas stay standbys. */
+  awaitsStart(): boolean
   /** The operation in progress: a takeover, or a planned change such as a move. */
   readonly operation: { readonly nodeId: string; readonly isTakeover: boolean } | undefined
 }

@@ -121,7 +121,7 @@ function decideWithoutOwner(group: Group, observations: readonly VolumeObservati
   const records = observations.map(({ record }) => record)
   // The owner is still creating the volume.
   if (records.every(({ terms }) => terms === undefined)) return { records }
-  const obstacle = records.some(isForced) ? '' : group.options.automatic ? group.obstacle : 'failover is manual'
+  const obstacle = records.some(isForced) ? '' : findObstacle(group)
   const successor = obstacle === '' ? findSuccessor(group, observations) : undefined
   const owner = nameNode(group, group.ownerId)
   if (successor === undefined) {
@@ -137,10 +137,17 @@ function decideWithoutOwner(group: Group, observations: readonly VolumeObservati
   return decideTakeover(group, observations, successor)
 }
 
+/** Returns why no replica takes over by itself now, as a clause. '' if one may. */
+function findObstacle(group: Group): string {
+  if (!group.options.automatic) return 'failover is manual'
+  if (group.obstacle !== '') return group.obstacle
+  return group.awaitsStart() ? 'the failover waits for the start of its stopped services' : ''
+}
+
 /** Such an owner may still serve reads. So it loses its lease only while a standby can take over. */
 function findSuccessorOfFailedDisk(group: Group, observations: readonly VolumeObservation[]): Successor | undefined {
   const hasFailed = observations.every(({ owner, record }) => owner?.hasFailedDisk === true && !isForced(record))
-  if (!hasFailed || !group.options.automatic || group.obstacle !== '') return undefined
+  if (!hasFailed || findObstacle(group) !== '') return undefined
   const successor = findSuccessor(group, observations)
   return successor && !group.hasFailed(successor.nodeId) ? successor : undefined
 }

@@ -42,6 +42,8 @@ export interface RunnerComponents {
   /** Resolves when the status is on the node's disk. */
   store(taskId: string, status: TaskStatus): Promise<void>
   hasManager(): boolean
+  /** See `NodeDescription.bootId`. */
+  bootId?(): string | undefined
   /** Resolves when a task may start. See `StartGate`. */
   mayStart(signal: AbortSignal): Promise<void>
 }
@@ -100,7 +102,8 @@ export class TaskRunner {
       hasManager: () => components.hasManager(),
       hasExited: async () => (await this.#controller.runs?.read(this.#closed.signal))?.state === 'exited',
       reconsider: () => this.#reconsider(),
-      publish: (localOrder) => {
+      publish: (order) => {
+        const localOrder = order && { ...order, bootId: components.bootId?.() }
         this.#publish({ ...this.#status, localOrder, process: this.#status.process ?? ProcessStatus.create() })
         this.#reports.flush()
         return components.store(task.id, this.#status)

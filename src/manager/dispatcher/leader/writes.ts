@@ -10,6 +10,7 @@ import {
   type NodeCondition,
   type ProcessStatus,
 } from '../../../../proto/gen/objects.ts'
+import { BOOT_IDS_LEVEL } from '../../../shared/base/feature-level.ts'
 import { compareStatuses, isFinal } from '../../../shared/service-spec/process.ts'
 import { recordLocalOrder } from '../../task-rules/stops.ts'
 import { isDead, shouldRun } from '../../task-rules/task-life.ts'
@@ -121,11 +122,16 @@ export function writeNode(view: WriteView, nodeId: string, write: NodeWrite, now
     status.address === node.status.address &&
     status.restartGraceMs === node.status.restartGraceMs &&
     sameConditions(items, stored)
-  const description = write.description ?? node.description
+  const description = write.description ? toStoredDescription(view, write.description) : node.description
   const { staleManagerAddress, ...informed } = node
   const hasFoundManager = write.state === NodeState.READY && staleManagerAddress !== undefined
   if (sameStatus && sameDescription(description, node.description) && !hasFoundManager) return
   view.update('node', { ...(hasFoundManager ? informed : node), status, description })
+}
+
+function toStoredDescription(view: WriteView, description: NodeDescription): NodeDescription {
+  const storesBootId = (view.cluster()?.featureLevel ?? 0) >= BOOT_IDS_LEVEL
+  return storesBootId || description.bootId === undefined ? description : { ...description, bootId: undefined }
 }
 
 export function sameConditions(a: readonly NodeCondition[], b: readonly NodeCondition[] = []): boolean {

@@ -1,5 +1,5 @@
 /** Plans a stop, a start or a restart of several services, and records it in each of them. Pure. */
-import { ServiceStop, type Service, type StopOrder } from '../../../../proto/gen/objects.ts'
+import { DependencyCondition, ServiceStop, type Service, type ServiceStop_Start, type StopOrder } from '../../../../proto/gen/objects.ts'
 import type { StackActionRequest } from '../../../../proto/gen/stops.ts'
 import { nameOf } from '../../../shared/access/index.ts'
 import type { StackAction } from '../../../shared/api-types/stops.ts'
@@ -52,6 +52,7 @@ export function planCommand(
   const selected = withRelatedServices(action, requested.map(nameOf), skipsDependencies ? new Map() : dependencies)
   const leftovers = listLeftovers(view, stack)
   const applies = (service: Service): boolean => {
+    if (request.excluded.includes(nameOf(service))) return false
     if (runsOnce(service.spec)) return action === 'stop' && findLiveTask(view, service.id, true) !== undefined
     const isFinished = service.stop === undefined && hasFinished(view, service)
     if (isFinished && leftovers.includes(nameOf(service)) && !named.includes(service)) return false
@@ -111,7 +112,7 @@ function planStop(command: StackCommand, service: Service): ServiceStop {
     slots: [],
     specVersion: service.specVersion,
     stopsAfter: names.filter(isDependent),
-    start: action === 'restart' ? toStart(command, service) : undefined,
+    start: action === 'restart' ? withOrderOnly(toStart(command, service)) : undefined,
   }
 }
 
@@ -123,7 +124,13 @@ export function recordStart(view: WriteView, command: StartCommand, service: Ser
   view.update('service', { ...service, stop: { ...stop, start: toStart(command, service) } })
 }
 
-function toStart({ names, dependencies, user }: StartCommand, service: Service): ServiceStop['start'] {
+function toStart({ names, dependencies, user }: StartCommand, service: Service): ServiceStop_Start {
   const declared = dependencies.get(nameOf(service)) ?? []
   return { user, exceptSlots: [], needs: declared.filter((need) => names.includes(need.service)) }
+}
+
+/** The service may have worked without its dependencies, so a restart takes only the order from them. */
+function withOrderOnly(start: ServiceStop_Start): ServiceStop_Start {
+  const needs = start.needs.map((need) => ({ ...need, condition: DependencyCondition.STARTED, optional: true }))
+  return { ...start, needs }
 }

@@ -7,3 +7,4 @@
  */
 export { stopHandlers } from './handlers.ts'
 export { StopLoop } from './loop.ts'
+export { listWaitingStarts } from './state.ts'

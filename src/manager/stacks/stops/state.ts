@@ -4,14 +4,17 @@ import type { Service, Task } from '../../../../proto/gen/objects.ts'
 import { nameOf } from '../../../shared/access/index.ts'
 import type { ServiceState, StackState } from '../../../shared/api-types/stops.ts'
 import { findTaskError, formatTaskError, toPublicError } from '../../../shared/causes/task-sentences.ts'
+import type { WaitingStart } from '../../../shared/problems/index.ts'
 import { hasProcess } from '../../../shared/service-spec/process.ts'
 import { staysStopped } from '../../../shared/service-spec/stops.ts'
+import { shorten } from '../../history/changes.ts'
 import { listServices } from '../../stack-index.ts'
 import type { ReadView } from '../../store/index.ts'
 import { listReplicas, type Replica } from '../../task-rules/ended.ts'
 import { staysFinished } from '../../task-rules/exit-marks.ts'
-import { listStoppingTasks } from '../../task-rules/stops.ts'
+import { isGivenUp, listStoppingTasks } from '../../task-rules/stops.ts'
 import { isLost, mayRun, stateOf } from '../../task-rules/task-life.ts'
+import { expectsFailover, hostnameOf } from '../../volumes/index.ts'
 import { formatLostNode } from '../releases/model/observe.ts'
 import { findService, stackOfSpec } from '../releases/model/records.ts'
 import { runsOnce } from '../releases/model/specs.ts'
@@ -39,6 +42,18 @@ function listUnstoppedTasks(view: ReadView, service: Service): readonly Task[] {
   return service.stop === undefined ? [] : listStoppingTasks(view, service)
 }
 
+/** Returns the tasks without which a stop is not complete. */
+const listAwaitedTasks = (view: ReadView, service: Service): readonly Task[] =>
+  listUnstoppedTasks(view, service).filter((task) => !isGivenUp(view, task))
+
+function describeGivenUpTasks(view: ReadView, service: Service): string | undefined {
+  const tasks = listUnstoppedTasks(view, service).filter((task) => isGivenUp(view, task))
+  const hostnames = [...new Set(tasks.map(({ nodeId }) => shorten(hostnameOf(view, nodeId))))].sort()
+  if (hostnames.length === 0) return undefined
+  const nodes = hostnames.length === 1 ? `the node ${hostnames.join()}, which is` : `the nodes ${hostnames.join(', ')}, which are`
+  return `a task may still run on ${nodes} down; it stops when its node returns`
+}
+
 /** Returns true until the service's stop has taken effect. A node that is down holds nothing up. */
 export function isStopping(view: ReadView, service: Service): boolean {
   const isQueued = (service.stop?.stopsAfter.length ?? 0) > 0
@@ -58,14 +73,14 @@ export function listAwaitedDependencies(view: ReadView, { spec, stop }: Service)
     if (dependency === undefined) return []
     const state = findState(view, dependency)
     if (state === 'ready' || (state === 'started' && condition !== DependencyCondition.HEALTHY)) return []
-    const isGivenUp = optional && (staysStopped(dependency) || findOwnObstacle(view, dependency) !== undefined)
-    return isGivenUp ? [] : dependency
+    const isSkipped = optional && (staysStopped(dependency) || findOwnObstacle(view, dependency) !== undefined)
+    return isSkipped ? [] : dependency
   })
 }
 
 function findState(view: ReadView, service: Service): ServiceState['State'] {
   if (staysStopped(service) || isStoppedJob(service))
-    return listUnstoppedTasks(view, service).length > 0 ? 'stopping' : 'stopped'
+    return listAwaitedTasks(view, service).length > 0 ? 'stopping' : 'stopped'
   const replicas = listReplicas(view, service)
   if (service.stop !== undefined || replicas.some(({ task }) => isOnLostNode(view, task))) return 'starting'
   if (staysFinished(service) || replicas.every(isReady)) return 'ready'
@@ -75,18 +90,26 @@ function findState(view: ReadView, service: Service): ServiceState['State'] {
 /** Returns why the service's own tasks cannot stop or become ready. Viewers may read the text. */
 function findOwnObstacle(view: ReadView, service: Service): string | undefined {
   if (staysStopped(service) || isStoppedJob(service)) {
-    const [unreachable] = isStopping(view, service) ? [] : listUnstoppedTasks(view, service)
+    const [unreachable] = isStopping(view, service) ? [] : listAwaitedTasks(view, service)
     return unreachable && formatLostNode(view, unreachable)
   }
   if (service.stop !== undefined || staysFinished(service)) return undefined
   for (const { task, hasEnded, rejected } of listReplicas(view, service)) {
-    if (isOnLostNode(view, task) && task.volumeIds.length > 0) return 'the node that has its data is down'
+    const isStranded = isOnLostNode(view, task) && task.volumeIds.some((id) => !expectsFailover(view, id))
+    if (isStranded) return 'the node that has its data is down'
     const isAboutToRunAgain = task.runsAgain === true && !hasEnded
     const error = isAboutToRunAgain ? undefined : findTaskError((rejected ?? task).status)
     // A program may need minutes to open its port.
     if (error !== undefined && error.cause.code !== 'port-closed') return formatTaskError(toPublicError(error))
   }
   return undefined
+}
+
+/** Returns the services whose start a user has asked for, and that have not got it yet. */
+export function listWaitingStarts(view: ReadView): readonly WaitingStart[] {
+  return [...view.list('service')]
+    .filter(({ stop }) => stop?.start !== undefined)
+    .map((service) => ({ service, dependencies: listAwaitedDependencies(view, service) }))
 }
 
 /** Describes each service of a stack, sorted by name. */
@@ -105,6 +128,7 @@ export function describeStack(view: ReadView, stack: string): StackState {
       ...(isDown && { IsDown: true }),
       DependsOn,
       Obstacle: findOwnObstacle(view, service),
+      Warning: describeGivenUpTasks(view, service),
     }
     // This entry ends the recursion if two commands, from before and after a release, wait for each other.
     described.set(Name, own)

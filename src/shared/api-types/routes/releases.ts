@@ -207,6 +207,8 @@ export const ReleaseService = z.object({
   PullPolicy: z.optional(z.enum(['always', 'missing'])),
   /** Compose's `restart: "no"`: without a restart policy in `Spec`, the service is never restarted. */
   MayExit: z.optional(z.boolean()),
+  /** Compose's `restart: unless-stopped`: it is no problem if a `docker stop` outlasts a reboot. */
+  RestartsUnlessStopped: z.optional(z.boolean()),
   /** The file has `deploy.restart_policy`, so a container that turns unhealthy is restarted. */
   HasRestartPolicy: z.optional(z.boolean()),
   /** The file has `deploy.replicas`, so a service without a restart policy is always restarted. */

@@ -15,6 +15,8 @@ export const ProblemKind = z.enum([
   'point-deleted',
   'points-missing',
   'replicas-missing',
+  'start-waiting',
+  'stopped-after-reboot',
   'not-spread',
   'crash-loop',
   'unhealthy',
@@ -93,6 +95,8 @@ export const StoppedService = z.object({
   Stack: TEXT,
   /** The stopped replicas, such as `shop_web.2`. Absent if all are stopped. */
   Replicas: z.optional(z.array(TEXT)),
+  /** Its replicated volumes that do not fail over until one of their services is started. */
+  WaitingFailovers: z.optional(z.array(TEXT)),
 })
 export type StoppedService = Infer<typeof StoppedService>
 

@@ -22,6 +22,8 @@ export const ServiceState = z.object({
   DependsOn: TEXTS,
   /** Why it cannot reach the next state now. The cluster keeps trying. */
   Obstacle: z.optional(TEXT),
+  /** Names the nodes that are down, and on which a task may still run that the stop does not wait for. */
+  Warning: z.optional(TEXT),
 })
 export type ServiceState = Infer<typeof ServiceState>
 
@@ -31,6 +33,8 @@ export type StackState = Infer<typeof StackState>
 export const StackActionRequest = z.strictObject({
   /** With or without the stack's prefix. Default: all services. */
   Services: z.optional(TEXTS),
+  /** The full names of services to leave alone, such as those of inactive profiles. */
+  Exclude: z.optional(TEXTS),
   /** The seconds between the stop signal and SIGKILL. Default: each service's `stop_grace_period`. */
   Timeout: z.optional(between(0, 86_400)),
   /** Act only on the named services, whatever `depends_on` says. */

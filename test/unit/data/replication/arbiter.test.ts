@@ -22,6 +22,7 @@ class Scene {
   record: Replication | undefined
   nowMs = 0
   obstacle = ''
+  isStopped = false
   failedId = ''
   unsuitedId = ''
   excludedIds: readonly string[] = []
@@ -51,6 +52,7 @@ class Scene {
       suits: (id: string) => id !== this.unsuitedId && !this.excludedIds.includes(id),
       excludes: (id: string) => this.excludedIds.includes(id),
       isRemoved: () => false,
+      awaitsStart: () => this.isStopped,
       lacks: () => '',
       hasFailed: (id: string) => id === this.failedId,
       operation: undefined,
@@ -255,6 +257,25 @@ test('with failover=manual, the owner has no standbys and no replica takes over'
   assert.deepEqual(scene.record?.copies, [{ nodeId: 'b', current: true, standbySince: 0, acknowledged: false }])
   assert.equal(scene.loseOwner({ b: {} }), undefined)
   assert.match(scene.record.notice, /because failover is manual/)
+})
+
+test('the failover of a stopped service waits for its start, and the standby stays ready for that', () => {
+  const scene = protect()
+  scene.isStopped = true
+  scene.renew({ b: 0 })
+  assert.equal(scene.record?.notice, '')
+  assert.equal(scene.loseOwner({ b: {} }), undefined)
+  assert.match(scene.record.notice, /waits for the start of its stopped services/)
+  assert.equal(scene.record.revoked, false)
+  scene.isStopped = false
+  assert.equal(scene.loseOwner({ b: {} })?.nodeId, 'b')
+})
+
+test('a user can force the failover of a stopped service', () => {
+  const scene = protect()
+  scene.isStopped = true
+  scene.record = { ...scene.record!, forcedNodeId: 'b' }
+  assert.equal(scene.loseOwner({ b: {} })?.nodeId, 'b')
 })
 
 test('an owner that no node can replace loses its standbys, so that it never pauses', () => {

@@ -20,6 +20,7 @@ const GROUP: Group = {
   isRemoved: () => false,
   hasFailed: () => false,
   obstacle: '',
+  awaitsStart: () => false,
   operation: undefined,
 }
 

@@ -11,11 +11,12 @@ import { refusal, withConstraintOf } from '../../../../shared/access/index.ts'
 import { notImplemented } from '../../../../shared/base/errors.ts'
 import { newClusterObjectId } from '../../../../shared/base/ids.ts'
 import type { Random } from '../../../../shared/base/random.ts'
+import { BOOT_IDS_LEVEL } from '../../../../shared/base/feature-level.ts'
 import { actAs, type Actor } from '../../../control/as-user.ts'
 import { find } from '../../../control/references.ts'
 import { addService, changeService, loginFor } from '../../../control/services.ts'
 import { validateServiceSpec } from '../../../control/validate/service.ts'
-import { containerOf } from '../../../service-state.ts'
+import { containerOf, withComposeKeys } from '../../../service-state.ts'
 import { removeService, type SpecChange } from '../../../service-versions.ts'
 import type { ReadView, WriteView } from '../../../store/index.ts'
 import { afterRollback, hasFinished } from '../../../task-rules/ended.ts'
@@ -82,7 +83,7 @@ export function deployService(
   const actor = actorOf(writer, images)
   const found = findService(view, stack, entry.name)
   const sent = withOwnersLogin(writer, entry.spec, entry.preStartOf)
-  const spec = actor.claimService(sent, found?.id)
+  const spec = actor.claimService(withComposeKeys(sent, toStoredKeys(view, sent)), found?.id)
   validateServiceSpec(spec)
   if (found && becomesJob(found.spec, spec)) removeService(actor.view, found.id)
   const current = found && view.get('service', found.id)
@@ -107,6 +108,14 @@ export function deployService(
     acceptedPorts: entry.acceptedPorts,
   }))
   return { service, warnings }
+}
+
+/** Leaves out the keys that a manager of an earlier version would drop. */
+function toStoredKeys(view: ReadView, { composeKeys }: ServiceSpec): ServiceSpec['composeKeys'] {
+  const level = view.cluster()?.featureLevel ?? 0
+  if (level >= BOOT_IDS_LEVEL || composeKeys?.restartsUnlessStopped === undefined) return composeKeys
+  const others = { ...composeKeys, restartsUnlessStopped: undefined }
+  return Object.values(others).some(Boolean) ? others : undefined
 }
 
 /**
