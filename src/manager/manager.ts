@@ -199,7 +199,12 @@ class ComposedManager implements Manager {
       issueTicket,
     })
     this.#tagLoop = new TagLoop({ store, clock, logger, registry: this.#tagQueries })
-    const statusSources = { listGitFacts, listMissingBuilders, listWaitingStarts, listNewerImages: this.#tagLoop.listNewerImages }
+    const statusSources = {
+      listGitFacts,
+      listMissingBuilders,
+      listWaitingStarts,
+      listNewerImages: this.#tagLoop.listNewerImages,
+    }
     this.#loops = new LeaderLoops({ clock, logger }, this.#leaderLoops())
     const control = withUsers(store, clock, (store) =>
       mount(ControlService, {

@@ -32,7 +32,8 @@ const scenario = createScenario(() => cluster)
 const run = (script: string): Promise<string> => users.run('local', script)
 const findDatabaseHost = async (): Promise<TestHost> => (await runningTask(cluster, m1, 'shop_db')).host
 const readStatus = async (): Promise<string> => (await users.try('local', 'essaim status')).stdout
-const untilAlert = (text: string) => eventually(`an alert about ${text}`, async () => readFileSync(receiverLog, 'utf8').includes(text))
+const untilAlert = (text: string) =>
+  eventually(`an alert about ${text}`, async () => readFileSync(receiverLog, 'utf8').includes(text))
 const untilNoProblems = () => eventually('no problems', async () => (await listProblems(m1)).length === 0)
 
 /** The test hosts share a kernel, so the new boot needs an id of its own. */

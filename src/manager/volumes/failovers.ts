@@ -24,7 +24,9 @@ export function awaitsStart(view: ReadView, volume: Volume): boolean {
 }
 
 function keepsSlotStopped(view: ReadView, service: Service, slot: number): boolean {
-  return staysStopped(service) && findStopOrder(service, String(slot)) !== undefined && !isStartedByRelease(view, service)
+  return (
+    staysStopped(service) && findStopOrder(service, String(slot)) !== undefined && !isStartedByRelease(view, service)
+  )
 }
 
 /** A release may need the data before it ends the stop, for a restore point or a migration. */

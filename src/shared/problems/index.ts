@@ -59,7 +59,9 @@ export function findProblems(facts: StatusFacts): readonly Problem[] {
   const { repositories = [] } = facts
   const findings = [
     ...findNodeProblems(facts),
-    ...facts.services.flatMap((service) => findServiceProblem(facts, withoutStoppedSlots(service)) ?? findStopProblem(facts, service) ?? []),
+    ...facts.services.flatMap(
+      (service) => findServiceProblem(facts, withoutStoppedSlots(service)) ?? findStopProblem(facts, service) ?? [],
+    ),
     ...(facts.crowdedServices ?? []).map((crowded) => toSpreadProblem(facts, crowded)),
     ...findContainerProblems(facts),
     ...findStrainProblems(facts),

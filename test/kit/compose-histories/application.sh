@@ -6,9 +6,12 @@ case $1 in
     exec wget -q -O /dev/null "$RUN_URL"
     ;;
   check)
-    # While this file exists, each check fails, and is counted.
-    [ -e /dev/shm/sick ] && echo failed >>/dev/shm/failed-checks && exit 1
-    exec wget -q -O /dev/null "http://$2:8080/"
+    # While one of these files exists, each check fails. The second outlasts a restart.
+    if [ -e /dev/shm/sick ] || [ -e /srv/layer/sick ]; then
+      echo failed >>/dev/shm/checks
+      exit 1
+    fi
+    wget -q -O /dev/null "http://$2:8080/" && echo passed >>/dev/shm/checks
     ;;
   serve)
     trap 'exit 0' TERM

@@ -167,14 +167,17 @@ export class Checkout {
       ? { interval: '3s', retries: 1, start_period: '1s' }
       : { interval: '1h', start_period: '5m' }
     const healthcheck = { test: `/application check ${checkedHost}`, timeout: '1m', ...timing }
-    const waitsForMigration = isFirst && project.oneShots.includes('migration')
+    const dependsOn = {
+      ...(project.oneShots.includes('migration') && { migration: { condition: 'service_completed_successfully' } }),
+      ...(project.dependency !== undefined && { [project.dependency]: { condition: 'service_healthy' } }),
+    }
     return {
       ...(server.isBuilt ? { build: `./src/${name}` } : { image: toImage(project, name) }),
       container_name: server.containerName,
       restart: server.restart,
       user: server.user === 'file' ? '1000' : undefined,
       ports: isFirst ? [`${project.port}:8080`] : undefined,
-      depends_on: waitsForMigration ? { migration: { condition: 'service_completed_successfully' } } : undefined,
+      depends_on: isFirst ? dependsOn : undefined,
       environment: {
         SERVICE: `\${COMPOSE_PROJECT_NAME}/${name}`,
         ...(variable === 'environment' && { GREETING: '${GREETING}' }),

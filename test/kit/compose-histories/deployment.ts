@@ -79,6 +79,8 @@ export class Deployment {
         return this.#endAndStartWorker(step)
       case 'failed checks':
         return this.#failChecks(step.server)
+      case 'unhealthy dependency':
+        return this.#restartWithUnhealthy(step.server)
       case 'reboot':
         return this.#recover(project.servers.map(({ name }) => name))
       case 'drain':
@@ -138,11 +140,28 @@ export class Deployment {
 
   /** The server must stay reachable while it is unhealthy. A restart would empty /dev/shm, and so lose the count. */
   async #failChecks(server: string): Promise<void> {
-    await this.#run(server, ': >/dev/shm/failed-checks; : >/dev/shm/sick')
-    await this.#waitFor(server, async () =>
-      (await this.#run(server, 'cat /dev/shm/failed-checks')).includes('failed\nfailed'),
-    )
-    await this.#run(server, 'busybox rm /dev/shm/sick')
+    await this.#run(server, ': >/dev/shm/checks; : >/dev/shm/sick')
+    await this.#waitForChecks(server, 'failed\nfailed')
+    await this.#heal(server, '/dev/shm/sick')
+  }
+
+  /** Requests reach the dependency through the first server, so that must run again although the checks still fail. */
+  async #restartWithUnhealthy(server: string): Promise<void> {
+    await this.#run(server, `: >${LAYER_PATH}/sick`)
+    await this.#side.command(this.#project, this.#checkout.directory, 'restart', 'project')
+    await this.#waitForChecks(server, 'failed')
+    await this.#heal(server, `${LAYER_PATH}/sick`)
+  }
+
+  /** Waits for a passed check, because the next `up` would fail on an unhealthy dependency. */
+  async #heal(server: string, file: string): Promise<void> {
+    await this.#run(server, `busybox rm ${file}`)
+    await this.#waitForChecks(server, 'passed')
+  }
+
+  /** @param results the lines of the last checks since the server's start */
+  async #waitForChecks(server: string, results: string): Promise<void> {
+    await this.#waitFor(server, async () => (await this.#run(server, 'cat /dev/shm/checks')).endsWith(results))
   }
 
   /** A write that fails shows as a missing file. */

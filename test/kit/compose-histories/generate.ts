@@ -56,6 +56,8 @@ export interface Project {
   /** The first server publishes it, and forwards requests to the others. */
   readonly port: number
   readonly servers: readonly [Server, ...Server[]]
+  /** The first server waits until this one is healthy. */
+  readonly dependency: string | undefined
   readonly oneShots: readonly OneShot[]
   /** The user's answer when Essaim asks about untracked files. */
   readonly untracked: UntrackedChoice
@@ -103,6 +105,8 @@ export type ProjectStep =
   | StopStep
   | WorkerExit
   | { readonly kind: 'crash' | 'clean exit' | 'failed checks'; readonly server: string }
+  /** The project is restarted while `server`, on which the first one depends, fails all its checks. */
+  | { readonly kind: 'unhealthy dependency'; readonly target: 'project'; readonly server: string }
 /** The first drain of a round adds a node. Nothing happens to Compose in a drain. */
 export type MachineStep = { readonly kind: 'reboot' } | { readonly kind: 'drain' }
 export type Step = ProjectStep | MachineStep
@@ -110,8 +114,8 @@ export type Step = ProjectStep | MachineStep
 /** A project with its steps is one history. The histories of a round share machines, and so the machines' steps. */
 export interface Round {
   readonly projects: readonly Project[]
-  /** A list has one step for each project. */
-  readonly steps: readonly (MachineStep | readonly ProjectStep[])[]
+  /** A list has one step for each project, or undefined for a project to which nothing happens. */
+  readonly steps: readonly (MachineStep | readonly (ProjectStep | undefined)[])[]
 }
 
 const PROJECT_STEPS = 3
@@ -132,6 +136,7 @@ export function generateRound(seed: number, histories: number): Round {
   const withWorkers = projects.map((project, index) => (index % 2 === 0 ? withWorker(random, project) : project))
   const exits = withWorkers.map((project) => generateWorkerExit(random, project))
   steps.splice(random.below(steps.length + 1), 0, exits)
+  steps.splice(random.below(steps.length + 1), 0, projects.map(toUnhealthyDependency))
   return { projects: withWorkers, steps: [projects.map(() => ({ kind: 'first deployment' })), ...steps] }
 }
 
@@ -147,13 +152,34 @@ function generateWorkerExit(random: Random, { servers }: Project): ProjectStep {
   return { kind: 'worker exit', end: pick(random, ['deployment', 'start', 'restart']) }
 }
 
+const toUnhealthyDependency = ({ dependency }: Project): ProjectStep | undefined =>
+  dependency === undefined ? undefined : { kind: 'unhealthy dependency', target: 'project', server: dependency }
+
+/** No edit replaces it, because Compose 2.26 would then restart its dependents, unlike later versions. */
+const DEPENDENCY: Server = {
+  name: 'db',
+  isBuilt: false,
+  user: 'root',
+  storage: ['named volume'],
+  variable: 'none',
+  health: 'frequent',
+  restart: 'always',
+  containerName: undefined,
+}
+
 function generateProject(random: Random, index: number): Project {
   const name = `shop${index}`
   const others = ['api', 'store'].filter(() => oneIn(random, 5))
+  const dependencies = index % 4 === 0 ? [DEPENDENCY] : []
   return {
     name,
     port: 8000 + index,
-    servers: [generateServer(random, name, 'web'), ...others.map((each) => generateServer(random, name, each))],
+    servers: [
+      generateServer(random, name, 'web'),
+      ...others.map((each) => generateServer(random, name, each)),
+      ...dependencies,
+    ],
+    dependency: dependencies[0]?.name,
     oneShots: (['migration', 'setup', 'import'] as const).filter(() => oneIn(random, 8)),
     untracked: UNTRACKED_CHOICES[index % UNTRACKED_CHOICES.length]!,
   }

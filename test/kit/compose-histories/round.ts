@@ -33,7 +33,7 @@ export async function runRound(cluster: TestCluster, round: Round): Promise<Outc
       await Promise.all(
         sides.map((side: Side) => (step.kind === 'reboot' ? side.reboot() : side.drain(round.projects))),
       )
-    await limit.map(histories, (history, index) => history.continueWith('kind' in step ? step : step[index]!))
+    await limit.map(histories, (history, index) => history.continueWith('kind' in step ? step : step[index]))
   }
   report(`${histories.filter(({ failure }) => failure === undefined).length} of ${histories.length} histories agree`)
   return {
@@ -60,8 +60,8 @@ class History {
     this.#essaim = new Deployment(project, essaim, cluster, internet)
   }
 
-  async continueWith(step: Step): Promise<void> {
-    if (this.failure !== undefined) return
+  async continueWith(step: Step | undefined): Promise<void> {
+    if (step === undefined || this.failure !== undefined) return
     this.#steps.push(step)
     const problems = await this.#compare(step).catch((error: unknown) => [String(error)])
     if (problems.length === 0) return

@@ -50,7 +50,8 @@ function describeGivenUpTasks(view: ReadView, service: Service): string | undefi
   const tasks = listUnstoppedTasks(view, service).filter((task) => isGivenUp(view, task))
   const hostnames = [...new Set(tasks.map(({ nodeId }) => shorten(hostnameOf(view, nodeId))))].sort()
   if (hostnames.length === 0) return undefined
-  const nodes = hostnames.length === 1 ? `the node ${hostnames.join()}, which is` : `the nodes ${hostnames.join(', ')}, which are`
+  const nodes =
+    hostnames.length === 1 ? `the node ${hostnames.join()}, which is` : `the nodes ${hostnames.join(', ')}, which are`
   return `a task may still run on ${nodes} down; it stops when its node returns`
 }
 

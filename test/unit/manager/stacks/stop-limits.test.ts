@@ -145,7 +145,9 @@ test('a docker stop under restart: always lasts through a reboot, and is a probl
     await db.stop()
     await restart(scene, db.worker, 'machine')
     assert.deepEqual(scene.running('shop_db'), [])
-    assert.partialDeepStrictEqual((await readStatus(scene)).problems, [{ kind: 'stopped-after-reboot', critical: true }])
+    assert.partialDeepStrictEqual((await readStatus(scene)).problems, [
+      { kind: 'stopped-after-reboot', critical: true },
+    ])
     await end()
     await scene.run(1_000)
     assert.deepEqual((await readStatus(scene)).problems, [])
