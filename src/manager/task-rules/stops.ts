@@ -44,7 +44,7 @@ export function listStoppingTasks(view: ReadView, service: Service): readonly Ta
   })
 }
 
-/** Returns true if no replica of the service has a process or is about to get one, except for tasks that are given up. */
+/** Returns true if no replica of the service has a process or is about to get one. Given-up tasks do not count. */
 export function isFullyStopped(view: ReadView, service: Service): boolean {
   if (!staysStopped(service) || listStoppingTasks(view, service).some((task) => !isGivenUp(view, task))) return false
   return [...view.tasks({ serviceId: service.id })]
@@ -94,8 +94,8 @@ export function recordLocalOrder(view: WriteView, taskId: string, order: LocalOr
 }
 
 /**
- * Returns the `StopOrder.bootId` for a `docker stop`. A replica that `stack stop` has already stopped gets none, because
- * that stop is meant to outlast a reboot.
+ * Returns the `StopOrder.bootId` for a `docker stop`. A replica that `stack stop` has already stopped gets none,
+ * because that stop is meant to outlast a reboot.
  */
 function chooseBootId(view: ReadView, service: Service, task: Task, order: LocalOrder): string | undefined {
   if ((view.cluster()?.featureLevel ?? 0) < BOOT_IDS_LEVEL) return undefined

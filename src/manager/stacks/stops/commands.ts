@@ -1,5 +1,11 @@
 /** Plans a stop, a start or a restart of several services, and records it in each of them. Pure. */
-import { DependencyCondition, ServiceStop, type Service, type ServiceStop_Start, type StopOrder } from '../../../../proto/gen/objects.ts'
+import {
+  DependencyCondition,
+  ServiceStop,
+  type Service,
+  type ServiceStop_Start,
+  type StopOrder,
+} from '../../../../proto/gen/objects.ts'
 import type { StackActionRequest } from '../../../../proto/gen/stops.ts'
 import { nameOf } from '../../../shared/access/index.ts'
 import type { StackAction } from '../../../shared/api-types/stops.ts'
