@@ -5815,7 +5815,7 @@ components:
           description: The `Digest` of the plan that the user has reviewed. The release is refused if its plan is another.
           type: string
         TimeoutMs:
-          description: "After this time the release fails, and rolls back. Default: 30 minutes."
+          description: "After this time the release fails. Default: 30 minutes."
           type: integer
           format: int64
         Services:
@@ -6042,7 +6042,7 @@ components:
         - complete
         - failed
         - cancelled
-      description: "`running` and `reverting` are the states of a release in progress. The others are final."
+      description: "`running` and `reverting` are the states of a release in progress. `reverting` may have nothing to roll back."
     ReleaseStep:
       type: object
       properties:
@@ -6287,7 +6287,7 @@ components:
           description: The `Digest` of the plan that the user has reviewed. The release is refused if its plan is another.
           type: string
         TimeoutMs:
-          description: "After this time the release fails, and rolls back. Default: 30 minutes."
+          description: "After this time the release fails. Default: 30 minutes."
           type: integer
           format: int64
         Services:
@@ -6770,8 +6770,7 @@ components:
           description: Act only on the named services, whatever `depends_on` says.
           type: boolean
         Down:
-          description: Only for a stop. The next release gives the services new containers. If it fails, it starts their earlier
-            versions.
+          description: Only for a stop. The next release gives the services new containers, and does not roll them back.
           type: boolean
       additionalProperties: false
     StackContainment:
@@ -7055,7 +7054,7 @@ components:
           description: Takes the service's settings from this request with `Run`. Its plan must not have `NeedsRelease`.
           $ref: "#/components/schemas/ReleaseRequest"
         NoDeps:
-          description: Neither starts the services that this one needs, nor waits for them.
+          description: Does not wait for the services that this one needs.
           type: boolean
         Detach:
           description: Once started, the command needs no client. It has a log, which is kept for an hour after its end.

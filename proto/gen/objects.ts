@@ -1040,6 +1040,10 @@ export interface Service {
   readonly startFirstVersion?:
     | number
     | undefined;
+  /** A release has written it, but none has completed since. The next one verifies it. From feature level 12. */
+  readonly unverified?:
+    | Service_Unverified
+    | undefined;
   /**
    * New tasks get `ready_ports` and `starts_as_in_compose`, and resolve the service's name to themselves. A release
    * sets this, so the services of Docker's client start as in Swarm.
@@ -1088,6 +1092,13 @@ export interface Service {
     | undefined;
   /** Where its nodes have found its data. It is absent in older services, as a list could not be. */
   readonly data?: Service_Data | undefined;
+}
+
+export interface Service_Unverified {
+  /** The version that the release has written. */
+  readonly specVersion: number;
+  /** The spec that had worked before a replaced release. A failure of the next one rolls back to it. */
+  readonly fallback?: ServiceSpec | undefined;
 }
 
 export interface Service_Setup {
@@ -1230,6 +1241,13 @@ export interface Release {
   readonly stopTimeoutSeconds?:
     | number
     | undefined;
+  /**
+   * It leaves all services as they are if it does not complete: the stack has no working version to return to, or a
+   * later command has replaced the release. From feature level 12.
+   */
+  readonly skipsRollback?:
+    | boolean
+    | undefined;
   /** Set for a partial release: its files and its commit apply only to these services. From feature level 11. */
   readonly selection?: Release_Selection | undefined;
 }
@@ -1362,7 +1380,7 @@ export interface ReleaseService {
   readonly spec:
     | ServiceSpec
     | undefined;
-  /** Only if the release changes or removes an existing service. */
+  /** Only if the release changes or removes an existing service. A rollback that writes another spec puts that here. */
   readonly before: ServiceSpec | undefined;
   readonly dependsOn: readonly ReleaseDependency[];
   /** For a step of `pre_start`, the service that it belongs to. Such a job exists only during the release. */
@@ -1404,6 +1422,10 @@ export interface ReleaseService {
     | undefined;
   /** `ServiceStop.is_down` before the release. */
   readonly wasDown?:
+    | boolean
+    | undefined;
+  /** Before the release, it had `Service.unverified` without a fallback. From feature level 12. */
+  readonly wasUnverified?:
     | boolean
     | undefined;
   /** The volume whose database is upgraded before the service is written. */
@@ -2039,8 +2061,6 @@ export interface Task_OneOff {
   readonly endReason: string;
   /** Its service does not exist, so its spec comes from a release or a request. */
   readonly fromRelease: boolean;
-  /** It has no client. It takes the place of a missing service, for as long as a command runs in its stack. */
-  readonly isDependency: boolean;
   /** For `stack run --at`. Such a task has no network. */
   readonly earlier?:
     | Task_EarlierData
@@ -8603,6 +8623,7 @@ function createBaseService(): Service {
     changedBy: undefined,
     keepsSharing: undefined,
     startFirstVersion: undefined,
+    unverified: undefined,
     behavesAsInCompose: undefined,
     followsFile: undefined,
     staysFinished: undefined,
@@ -8663,6 +8684,9 @@ export const Service = {
     }
     if (message.startFirstVersion !== undefined) {
       writer.uint32(248).int64(message.startFirstVersion);
+    }
+    if (message.unverified !== undefined) {
+      Service_Unverified.encode(message.unverified, writer.uint32(4082).fork()).ldelim();
     }
     if (message.behavesAsInCompose !== undefined) {
       writer.uint32(320).bool(message.behavesAsInCompose);
@@ -8812,6 +8836,13 @@ export const Service = {
 
           message.startFirstVersion = safeInteger(reader.int64() as unknown as number);
           continue;
+        case 510:
+          if (tag !== 4082) {
+            break;
+          }
+
+          message.unverified = Service_Unverified.decode(reader, reader.uint32());
+          continue;
         case 40:
           if (tag !== 320) {
             break;
@@ -8934,6 +8965,9 @@ export const Service = {
     message.changedBy = object.changedBy ?? undefined;
     message.keepsSharing = object.keepsSharing ?? undefined;
     message.startFirstVersion = object.startFirstVersion ?? undefined;
+    message.unverified = (object.unverified !== undefined && object.unverified !== null)
+      ? Service_Unverified.fromPartial(object.unverified)
+      : undefined;
     message.behavesAsInCompose = object.behavesAsInCompose ?? undefined;
     message.followsFile = object.followsFile ?? undefined;
     message.staysFinished = object.staysFinished ?? undefined;
@@ -8954,6 +8988,64 @@ export const Service = {
     message.acceptedPorts = object.acceptedPorts ?? undefined;
     message.data = (object.data !== undefined && object.data !== null)
       ? Service_Data.fromPartial(object.data)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseService_Unverified(): Service_Unverified {
+  return { specVersion: 0, fallback: undefined };
+}
+
+export const Service_Unverified = {
+  encode(message: Service_Unverified, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.specVersion !== 0) {
+      writer.uint32(8).int64(message.specVersion);
+    }
+    if (message.fallback !== undefined) {
+      ServiceSpec.encode(message.fallback, writer.uint32(18).fork()).ldelim();
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): Service_Unverified {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseService_Unverified() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 8) {
+            break;
+          }
+
+          message.specVersion = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.fallback = ServiceSpec.decode(reader, reader.uint32());
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<Service_Unverified>): Service_Unverified {
+    return Service_Unverified.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<Service_Unverified>): Service_Unverified {
+    const message = createBaseService_Unverified() as any;
+    message.specVersion = object.specVersion ?? 0;
+    message.fallback = (object.fallback !== undefined && object.fallback !== null)
+      ? ServiceSpec.fromPartial(object.fallback)
       : undefined;
     return message;
   },
@@ -9565,6 +9657,7 @@ function createBaseRelease(): Release {
     skipsTrafficCheck: undefined,
     periodicPoints: undefined,
     stopTimeoutSeconds: undefined,
+    skipsRollback: undefined,
     selection: undefined,
   };
 }
@@ -9660,6 +9753,9 @@ export const Release = {
     }
     if (message.stopTimeoutSeconds !== undefined) {
       writer.uint32(3448).int64(message.stopTimeoutSeconds);
+    }
+    if (message.skipsRollback !== undefined) {
+      writer.uint32(4080).bool(message.skipsRollback);
     }
     if (message.selection !== undefined) {
       Release_Selection.encode(message.selection, writer.uint32(3442).fork()).ldelim();
@@ -9884,6 +9980,13 @@ export const Release = {
 
           message.stopTimeoutSeconds = safeInteger(reader.int64() as unknown as number);
           continue;
+        case 510:
+          if (tag !== 4080) {
+            break;
+          }
+
+          message.skipsRollback = reader.bool();
+          continue;
         case 430:
           if (tag !== 3442) {
             break;
@@ -9935,6 +10038,7 @@ export const Release = {
     message.skipsTrafficCheck = object.skipsTrafficCheck ?? undefined;
     message.periodicPoints = object.periodicPoints ?? undefined;
     message.stopTimeoutSeconds = object.stopTimeoutSeconds ?? undefined;
+    message.skipsRollback = object.skipsRollback ?? undefined;
     message.selection = (object.selection !== undefined && object.selection !== null)
       ? Release_Selection.fromPartial(object.selection)
       : undefined;
@@ -10894,6 +10998,7 @@ function createBaseReleaseService(): ReleaseService {
     followsRestart: undefined,
     isRecreated: undefined,
     wasDown: undefined,
+    wasUnverified: undefined,
     upgradedVolumeId: undefined,
     lacksMemory: undefined,
     hadFinished: undefined,
@@ -10959,6 +11064,9 @@ export const ReleaseService = {
     }
     if (message.wasDown !== undefined) {
       writer.uint32(3448).bool(message.wasDown);
+    }
+    if (message.wasUnverified !== undefined) {
+      writer.uint32(4080).bool(message.wasUnverified);
     }
     if (message.upgradedVolumeId !== undefined) {
       writer.uint32(650).string(message.upgradedVolumeId);
@@ -11117,6 +11225,13 @@ export const ReleaseService = {
 
           message.wasDown = reader.bool();
           continue;
+        case 510:
+          if (tag !== 4080) {
+            break;
+          }
+
+          message.wasUnverified = reader.bool();
+          continue;
         case 81:
           if (tag !== 650) {
             break;
@@ -11202,6 +11317,7 @@ export const ReleaseService = {
     message.followsRestart = object.followsRestart ?? undefined;
     message.isRecreated = object.isRecreated ?? undefined;
     message.wasDown = object.wasDown ?? undefined;
+    message.wasUnverified = object.wasUnverified ?? undefined;
     message.upgradedVolumeId = object.upgradedVolumeId ?? undefined;
     message.lacksMemory = object.lacksMemory ?? undefined;
     message.hadFinished = object.hadFinished ?? undefined;
@@ -15347,7 +15463,6 @@ function createBaseTask_OneOff(): Task_OneOff {
     seenAtMs: 0,
     endReason: "",
     fromRelease: false,
-    isDependency: false,
     earlier: undefined,
     detachment: undefined,
     awaitedServices: [],
@@ -15367,9 +15482,6 @@ export const Task_OneOff = {
     }
     if (message.fromRelease !== false) {
       writer.uint32(32).bool(message.fromRelease);
-    }
-    if (message.isDependency !== false) {
-      writer.uint32(40).bool(message.isDependency);
     }
     if (message.earlier !== undefined) {
       Task_EarlierData.encode(message.earlier, writer.uint32(1202).fork()).ldelim();
@@ -15418,13 +15530,6 @@ export const Task_OneOff = {
 
           message.fromRelease = reader.bool();
           continue;
-        case 5:
-          if (tag !== 40) {
-            break;
-          }
-
-          message.isDependency = reader.bool();
-          continue;
         case 150:
           if (tag !== 1202) {
             break;
@@ -15464,7 +15569,6 @@ export const Task_OneOff = {
     message.seenAtMs = object.seenAtMs ?? 0;
     message.endReason = object.endReason ?? "";
     message.fromRelease = object.fromRelease ?? false;
-    message.isDependency = object.isDependency ?? false;
     message.earlier = (object.earlier !== undefined && object.earlier !== null)
       ? Task_EarlierData.fromPartial(object.earlier)
       : undefined;

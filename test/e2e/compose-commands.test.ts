@@ -245,15 +245,17 @@ describe('essaim compose', { skip: composeIsMissing }, () => {
     assert.equal(await assertSame('compose down >&2; compose ps -aq db web console'), '')
   })
 
-  test('logs shows why a first release has failed', async () => {
+  test('logs shows why a first release has failed, also after its stack is removed', async () => {
     const app = { image: 'base:1', restart: 'always', command: ['sh', '-c', 'echo no license; exit 1'] }
     const db = { ...QUICK, command: ['sh', '-c', 'trap "echo shut down; exit" TERM; sleep 1000 & wait'] }
     const unused = { ...QUICK, profiles: ['tools'] }
     users.write('broken.yaml', JSON.stringify({ name: 'broken', services: { app, db, unused } }))
     assert.equal((await withEssaim('essaim stack deploy -c ../broken.yaml broken', 'local')).status, 1)
+    assert.match((await withEssaim('compose -f ../broken.yaml logs', 'local')).stdout, /app-1 +\| no license/)
+    await withEssaim('essaim stack rm broken', 'local')
     await eventually('the archived log', async () => {
       const { status, stdout } = await withEssaim('compose -f ../broken.yaml logs --tail 1', 'local')
-      return status === 0 && /app-1 +\| no license\ndb-1 +\| shut down/.test(stdout)
+      return status === 0 && /app-1 +\| no license/.test(stdout) && /db-1 +\| shut down/.test(stdout)
     })
   })
 

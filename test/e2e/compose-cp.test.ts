@@ -57,12 +57,12 @@ after(async () => {
 test('a file that a command has generated can be edited before the first release', async () => {
   await run(`essaim compose run --rm app sh -c '${GENERATE}' </dev/null`)
   assert.equal(await edit('wrong'), 'bad')
+  await assert.rejects(run('essaim compose cp app.ini app:/etc'), /not in a volume.*copy into a volume: \/data/)
 })
 
 test('a setting that has made the first release fail can be corrected', async () => {
   await assert.rejects(run('essaim compose up -d'), /shop_app/)
   assert.equal(await edit('good-1'), 'wrong')
-  await assert.rejects(run('essaim compose cp app.ini app:/etc'), /not in a volume.*copy into a volume: \/data/)
   await run('essaim compose up -d')
   await assertSetting('good-1')
 })

@@ -98,20 +98,27 @@ test('up gives new containers after down, and keeps the data of all volumes', as
   await compose('exec db ls /data/mark /anonymous/mark')
 })
 
-for (const [failure, web] of Object.entries({
-  'its build fails': { build: { context: 'web', dockerfile_inline: 'FROM base:1\nRUN false' } },
-  'its command is missing': { command: ['missing'] },
-  'its file is refused': { depends_on: ['missing'] },
-})) {
-  test(`the earlier version runs again after down and up, if ${failure}`, async () => {
+for (const [failure, web, running] of [
+  ['its build fails', { build: { context: 'web', dockerfile_inline: 'FROM base:1\nRUN false' } }, []],
+  ['its file is refused', { depends_on: ['missing'] }, []],
+  ['a command is missing', { command: ['missing'], restart: 'no', depends_on: ['db', 'worker'] }, ['db', 'worker']],
+] as const) {
+  test(`the earlier version does not start after down and up, if ${failure}`, async () => {
     await compose('down')
     writeProject({ ...SERVICES, web: { ...SERVICES.web, ...web } })
-    const { status } = await users.try('local', 'essaim compose up -d')
+    const { status, stdout, stderr } = await users.try('local', 'essaim compose up -d')
     writeProject()
     assert.equal(status, 1)
-    assert.deepEqual(await listRunning(), ['db', 'web', 'worker'])
+    assert.match(stderr, /stay down: .*shop_web|not been started: .*shop_web|nothing was removed or rolled back/)
+    assert.doesNotMatch(stdout, /Rolling back/)
+    await eventually('the services that it has reached', async () => (await listRunning()).join() === running.join())
   })
 }
+
+test('a rollback starts the earlier version after such a failure', async () => {
+  await run('essaim stack rollback shop')
+  assert.deepEqual(await listRunning(), ['db', 'web', 'worker'])
+})
 
 test('a refused up neither asks about starting its services nor suggests a flag for that', async () => {
   await compose('stop worker')
@@ -131,10 +138,10 @@ test('one volume can be emptied after down', async () => {
   await compose('exec db sh -c "test ! -e /data/mark && test -e /anonymous/mark"')
 })
 
-test('after down, the earlier version does not start while a question about its data is open', async () => {
+test('after down, a refused up names the services that stay down', async () => {
   await compose('down db')
   writeProject({ ...SERVICES, db: { ...SERVICES.db, volumes: ['/anonymous'] } })
-  await assert.rejects(compose('up -d'), /stay down until you decide: .*shop_db/)
+  await assert.rejects(compose('up -d'), /stay down: .*shop_db/)
   writeProject()
   assert.deepEqual(await listRunning(), ['web', 'worker'])
 })

@@ -61,12 +61,11 @@ const untilNoRunIsLeft = () =>
     return !lists.join().includes('.run.')
   })
 
-test('after a failed first release, a command has its secrets and its dependencies, and leaves nothing behind', async () => {
+test('after a failed first release, a command has its secrets, and reaches the services that have stayed', async () => {
   await assert.rejects(users.run('dev', 'MIGRATION=false essaim stack deploy shop'), /has failed/)
   const script = 'cat /run/secrets/token; echo seed >/data/seed; until wget -qO- cache/hostname; do sleep 1; done'
   assert.equal(await users.run('dev', `essaim stack run shop web sh -c '${script}'`), 'sesame\ncache')
   await untilNoRunIsLeft()
-  assert.doesNotMatch(await m1.docker('network', 'ls'), /shop/)
 })
 
 test("a command has the service's settings, separate streams and its exit status", async () => {

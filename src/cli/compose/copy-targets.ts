@@ -13,7 +13,7 @@ export interface CopyTargets {
 }
 
 /**
- * Calls `work` with the containers of a service. If it has none, as before its first release or after a failed one,
+ * Calls `work` with the containers of a service. If it has none, as before a release has reached it,
  * `work` gets a container that has the service's volumes and never starts.
  * @throws not-found `no-such-replica`; failed-precondition `cp`
  */

@@ -1,9 +1,7 @@
 /** `essaim compose up`: a release of the project, or of some of its services. */
-import { hasCode, messageOf } from '../../shared/base/errors.ts'
 import type { ComposeFile } from '../../shared/compose/load.ts'
 import type { ProjectRelease } from '../../shared/compose/release.ts'
 import { enableServices, listSelected, narrowRelease } from '../../shared/compose/selection.ts'
-import type { RiskName } from '../../shared/risks/index.ts'
 import type { Cli, CommandSpec, OptionSpec, OptionValues } from '../command.ts'
 import type { ResultCli } from '../json-result.ts'
 import { toLines } from '../output/releases.ts'
@@ -77,7 +75,7 @@ export const up: CommandSpec = {
     checkUpFlags(options)
     const project = await openProject(cli, options, 'release')
     if (options['recreate'] === false) await startStopped(cli, project, names, options)
-    const { status, selected, since } = await deployOrResume(cli, project, names, options)
+    const { status, selected, since } = await deployOrExplain(cli, project, names, options)
     if (status !== 0) return status
 
     const services = (await listServices(cli, project.stack)).filter(({ Spec }) => selected.includes(Spec.Name))
@@ -92,12 +90,6 @@ export const up: CommandSpec = {
   },
 }
 
-/**
- * With an open question about one of these, a stack stays down. Its user may be moving its data, and the earlier
- * version would accept writes that the confirmed release then leaves behind.
- */
-const DATA_RISKS: readonly RiskName[] = ['data-loss', 'wrong-files', 'database-corruption']
-
 interface Outcome {
   readonly status: number
   /** The full names of the services to which the command applies. */
@@ -106,11 +98,8 @@ interface Outcome {
   readonly since: string | undefined
 }
 
-/**
- * After `down`, the leader starts the earlier version if a release fails. This does the same if no release comes about,
- * for example because of a mistyped image.
- */
-async function deployOrResume(
+/** If no release comes about after `down`, for example because of a mistyped image, says that the stack stays down. */
+async function deployOrExplain(
   cli: Cli,
   project: OpenedProject,
   names: readonly string[],
@@ -120,13 +109,7 @@ async function deployOrResume(
   try {
     return await deploy(recording, project, names, options)
   } catch (error) {
-    const { Release: release, Plan: plan } = recording.result ?? {}
-    const asksAboutData = plan?.Questions.some(({ Risk }) => DATA_RISKS.some((name) => name === Risk)) === true
-    const staysDown = hasCode(error, 'unconfirmed') && (cli.stdin.isTTY || asksAboutData)
-    const isOtherProject = plan?.Questions.some(({ ID }) => ID === 'other-project') === true
-    if (release !== undefined || isOtherProject || cli.signal.aborted) throw error
-    if (staysDown) await noteStillDown(cli, project.stack)
-    else await resume(cli, project, names, options)
+    if (recording.result?.Release === undefined && !cli.signal.aborted) await noteStillDown(cli, project.stack)
     throw error
   }
 }
@@ -174,40 +157,12 @@ export function toDeployOptions(options: OptionValues): OptionValues {
   }
 }
 
-/** Starts the services that are down. Its own failure is only printed, so that it does not hide that of `up`. */
-async function resume(
-  cli: Cli,
-  project: OpenedProject,
-  names: readonly string[],
-  options: OptionValues,
-): Promise<void> {
-  const { stack, services } = project
-  if (services.length === 0) return
-  try {
-    const wanted = names.map((name) => toServiceName(project, name))
-    const Services = (await listDown(cli, stack)).filter((name) => names.length === 0 || wanted.includes(name))
-    if (Services.length === 0) return
-    cli.stderr.write(`The project cannot be deployed, so ${stack} starts again as it was before "down".\n`)
-    await runStackAction(cli, stack, 'start', { Services, NoDeps: options['deps'] === false })
-    await noteMigratedData(cli, stack)
-  } catch (error) {
-    cli.stderr.write(toLines([`Cannot make sure that ${stack} runs: ${messageOf(error)}`]))
-  }
-}
-
-async function noteMigratedData(cli: Cli, stack: string): Promise<void> {
-  const releases = await cli.client().call('GET /stacks/{name}/releases', { params: { name: stack } })
-  const last = releases.find(({ State, Origin }) => State === 'complete' && Origin !== 'build')
-  if (last?.Steps.some(({ IsCommand }) => IsCommand) !== true) return
-  const advice = `"essaim stack rollback --data ${stack}" takes it back`
-  cli.stderr.write(`The command of release ${last.Number} may have migrated the data already; ${advice}.\n`)
-}
-
 async function noteStillDown(cli: Cli, stack: string): Promise<void> {
-  const names = await listDown(cli, stack)
+  // A second error must not hide that of `up`.
+  const names = await listDown(cli, stack).catch(() => [])
   if (names.length === 0) return
   const advice = '"essaim compose start" starts their earlier version'
-  cli.stderr.write(toLines([`These services stay down until you decide: ${names.join(', ')}. ${advice}.`]))
+  cli.stderr.write(toLines([`These services stay down: ${names.join(', ')}. ${advice}.`]))
 }
 
 async function listDown(cli: Cli, stack: string): Promise<readonly string[]> {

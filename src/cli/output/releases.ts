@@ -1,5 +1,5 @@
 /** Formats plans and releases. Other users and containers have written their texts, so each line is made harmless. */
-import { describeStep, formatSubject, formatUser, summarizeChanges } from '../../shared/api-types/release-texts.ts'
+import { describeStep, formatSubject, formatUser, isRollingBack, summarizeChanges } from '../../shared/api-types/release-texts.ts'
 import type {
   Release,
   ReleaseChange,
@@ -42,7 +42,10 @@ export function formatStep(step: ReleaseStep, all: readonly ReleaseStep[]): stri
   return `${describeStep(step, all)}: ${details}`
 }
 
-export const describeRollback = ({ Error = 'the release was cancelled' }: Release): string => `Rolling back: ${Error}`
+/** Describes a release in the state `reverting`. */
+export function describeRollback(release: Release): string {
+  return `${isRollingBack(release) ? 'Rolling back' : 'Ending the release'}: ${release.Error ?? 'it was cancelled'}`
+}
 
 export const HISTORY_COLUMNS = '{{.Number}}\t{{.Created}}\t{{.User}}\t{{.Commit}}\t{{.Changes}}\t{{.Result}}'
 /** For a stack whose releases know their commits. */

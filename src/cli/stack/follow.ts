@@ -66,7 +66,7 @@ export const isRefusal = (error: unknown): boolean =>
 
 export const describeUnfinished = ({ Stack, Number }: Release): string =>
   `Release ${Number} continues without this command. "essaim stack history ${Stack} ${Number}" shows it, ` +
-  `and "essaim stack cancel ${Stack}" takes it back.\n`
+  `and "essaim stack cancel ${Stack}" ends it.\n`
 
 interface Progress {
   /** @param logLines the lines that the builds have written since the last call */

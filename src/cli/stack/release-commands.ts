@@ -73,7 +73,7 @@ const PROJECT_OPTIONS: readonly OptionSpec[] = [
 export const START_OPTIONS: readonly OptionSpec[] = [
   ...WAIT_OPTIONS,
   SKIP_CHECK,
-  { flags: '--timeout <duration>', help: 'Roll back if the release takes longer than this (Essaim only)' },
+  { flags: '--timeout <duration>', help: 'Fail if the release takes longer than this (Essaim only)' },
 ]
 
 /** `essaim compose` also says where the project is, and which part of it to deploy. */
@@ -184,7 +184,7 @@ const rollback: CommandSpec = {
 const cancel: CommandSpec = {
   name: 'cancel',
   arguments: '<stack>',
-  help: 'Stop the release in progress, and take its changes back (Essaim only)',
+  help: 'Stop the release in progress, as if it had failed (Essaim only)',
   options: WAIT_OPTIONS,
   async run(cli, [stack = ''], options) {
     const running = (await listReleases(cli, stack)).find(isInProgress)

@@ -37,7 +37,11 @@ export function updateConfigOf(service: Service): UpdateConfig {
   const config = service.spec?.update ?? NO_CONFIG
   // Nobody watches an automatic image update, so a failure rolls it back instead of pausing it.
   const isAutomatic = service.specVersion !== 0 && service.imageUpdate?.specVersion === service.specVersion
-  return isAutomatic ? { ...config, failureAction: FailureAction.ROLLBACK } : config
+  if (isAutomatic) return { ...config, failureAction: FailureAction.ROLLBACK }
+  // A pause or a rollback would start the earlier version after `down`, although the data may have been migrated.
+  const { unverified } = service
+  const hasNoWayBack = unverified?.specVersion === service.specVersion && unverified.fallback === undefined
+  return hasNoWayBack ? { ...config, failureAction: FailureAction.CONTINUE } : config
 }
 
 export function isStartFirst(service: Service): boolean {

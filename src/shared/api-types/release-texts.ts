@@ -29,6 +29,9 @@ export function describeStep({ Kind, DataAction, IsCommand, Name }: ReleaseStep,
   return startsLater || (Kind === 'revert' && isJob(Name, all)) ? `Reset the settings of ${Name}` : STEPS[action](Name)
 }
 
+/** Returns false for a failed release that leaves all services as they are. */
+export const isRollingBack = ({ Steps }: Release): boolean => Steps.some(({ Kind }) => Kind === 'revert')
+
 /** Returns the names of the services that a failed release has taken back. */
 export const listReverted = ({ Steps }: Release): readonly string[] =>
   Steps.filter(({ Kind, Name, State }) => Kind === 'revert' && State === 'done' && Name && !isJob(Name, Steps)).map(
@@ -37,7 +40,7 @@ export const listReverted = ({ Steps }: Release): readonly string[] =>
 
 /** Describes a release for which `isUnfinished` is true. */
 export const describeUnfinishedStack = ({ Number, State }: NewestRelease): string =>
-  `Release ${Number} ${State === 'running' ? 'is in progress' : State === 'failed' ? 'has failed' : 'is rolling back'}`
+  `Release ${Number} ${State === 'running' ? 'is in progress' : State === 'failed' ? 'has failed' : 'is ending'}`
 
 /** The local socket has no user, and the audit log calls it `local`. Who has changed single services may be unknown. */
 export const formatUser = ({ User, Origin }: Release): string => User || (Origin === 'services' ? '' : 'local')

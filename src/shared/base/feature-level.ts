@@ -34,6 +34,9 @@ export const EXITS_LEVEL = 12
 /** Needed to tell whether a `docker stop` has outlasted a reboot, and whether Docker would have ended it then. */
 export const BOOT_IDS_LEVEL = 12
 
+/** Needed to record that a release skips its rollback, and which services the next release has to verify again. */
+export const UNVERIFIED_SERVICES_LEVEL = 12
+
 /**
  * Checks that the cluster supports a feature. Code that sends a request to the leader may have to call this too: a
  * leader with an earlier build does not know the feature, and would drop it instead of refusing it.

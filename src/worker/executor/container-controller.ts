@@ -470,7 +470,7 @@ class ContainerController {
     if (await this.#isLost(signal)) return LOST_WITH_NODE
     const container = await this.#existing()
     const { oneOff } = this.#task()
-    const hasClient = oneOff?.isDependency === false && oneOff.detachment === undefined
+    const hasClient = oneOff !== undefined && oneOff.detachment === undefined
     // A part of its input or output is lost, so it must not count as a success.
     if (hasClient && !this.#isCreatedHere) {
       await this.#stop(container.Id)

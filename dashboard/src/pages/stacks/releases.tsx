@@ -20,7 +20,7 @@ import { ReviewDialog } from './review.tsx'
 
 export const RELEASE_STATES: Readonly<Record<Release['State'], ui.Description>> = {
   running: { tone: 'busy', text: 'In progress' },
-  reverting: { tone: 'warning', text: 'Rolling back' },
+  reverting: { tone: 'warning', text: 'Ending' },
   complete: { tone: 'ok', text: 'Complete' },
   failed: { tone: 'danger', text: 'Failed' },
   cancelled: { tone: 'idle', text: 'Cancelled' },
@@ -227,7 +227,10 @@ export function ReleaseDialogs({ stack }: { readonly stack: string }) {
           })
         }
       >
-        <p>The services that it has changed roll back. Migrations that have run stay.</p>
+        <p>
+          The services that it has changed roll back, unless this is the stack's first release or follows a down.
+          Migrations that have run stay, and so do new services with data.
+        </p>
       </ui.ActionDialog>
     )
   return action === 'rollback' ? <RollbackDialog stack={stack} target={target} /> : null

@@ -334,6 +334,7 @@ function start(
     commitAuthor: planned.commitAuthor,
     acceptedRisks: planned.acceptedRisks,
     selection: planned.selection,
+    skipsRollback: planned.skipsRollback,
     stopTimeoutSeconds: request.stopTimeoutSeconds,
     createdAtMs: readDate(parts.clock).latestMs,
     deadlineMs: parts.store.clock.wallMs() + (timeoutMs || DEFAULT_TIMEOUT_MS + sumPausesMs(planned)),

@@ -7,7 +7,7 @@ import {
   type Release,
   type ReleaseContent,
 } from '../../../../proto/gen/objects.ts'
-import type { ReleaseStep, Service } from '../../../../proto/gen/objects.ts'
+import type { ReleaseStep, Service, ServiceSpec } from '../../../../proto/gen/objects.ts'
 import type { Random } from '../../../shared/base/random.ts'
 import { type ReleaseCause, formatReleaseCause, findBlamedTaskId } from '../../../shared/causes/releases.ts'
 import { shorten } from '../../history/changes.ts'
@@ -16,6 +16,7 @@ import type { ClusterUsage } from '../../usage.ts'
 import { isAwaited } from '../../volumes/index.ts'
 import type { ObservationContext } from './model/observe.ts'
 import { contentOf, findService, isChange } from './model/records.ts'
+import { lackedWorkingVersion } from './model/unverified.ts'
 import type { TrafficMemory } from './verifying/traffic-memory.ts'
 import type { Writer } from './model/writes.ts'
 
@@ -112,6 +113,18 @@ export class Run {
   /** Returns true if the service did not exist before the release. */
   creates(name: string): boolean {
     return this.entryOf(name).before === undefined
+  }
+
+  /** Returns true if the service is new, or was down or unverified before the release. */
+  lacksWorkingVersion(name: string): boolean {
+    return this.creates(name) || lackedWorkingVersion(this.entryOf(name))
+  }
+
+  /** Records the spec that the rollback gives a service, if that is not the one from before the release. */
+  recordRestoredSpec(name: string, before: ServiceSpec): void {
+    const content = contentOf(this.view, this.#release)
+    const services = content.services.map((entry) => (entry.name === name ? { ...entry, before } : entry))
+    this.view.update('releaseContent', { ...content, services })
   }
 
   /** Returns true for the step of a job that services wait for. */

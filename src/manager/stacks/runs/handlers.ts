@@ -26,9 +26,9 @@ import { planOnDraft, type ReleaseHandlerParts } from '../releases/handlers.ts'
 import { requireConsent } from '../releases/planning/consent.ts'
 import { toEarlierTask } from './earlier-data.ts'
 import { findOneOffTask, outlivesClient, removeOneOffTask } from './loop.ts'
-import { prepareModels, type PlannedRun, type TaskModel } from './model.ts'
+import { findModel, type PlannedRun } from './model.ts'
 import { describeRun, stackOfTask } from './status.ts'
-import { toCommandTask, toDependencyTask } from './tasks.ts'
+import { toCommandTask } from './tasks.ts'
 
 /**
  * How long `followRun` waits for a change; shorter than the timeout of a call. It is also how often the store records
@@ -44,7 +44,7 @@ export function runHandlers(parts: RunParts) {
     /**
      * Creates a command's task, which waits for `startRun`.
      * @throws permission-denied `not-granted`; conflict `needs-release`; failed-precondition `feature-level`; the
-     * errors of `planRelease`, `requireConsent`, `prepareModels`, `toCommandTask` and `toEarlierTask`
+     * errors of `planRelease`, `requireConsent`, `findModel`, `toCommandTask` and `toEarlierTask`
      */
     async createRun(request: CreateRunRequest, call: CallContext): Promise<RunStatus> {
       const planned = planProject(parts, request, call)
@@ -108,31 +108,26 @@ function planProject(
   return content
 }
 
-/** Creates the tasks of a command and of its missing dependencies. Returns the command's task. */
 function createRun({ store, random }: RunParts, view: WriteView, request: PlannedRun, call: CallContext): Task {
   const { stack } = request
   const deployer = findCaller(view, call)
   // Authorise first, because the other errors reveal the names of the stack's services.
   const account = deployer && requireEntryPermissions(deployer, stack).user
-  const { model, dependencies } = prepareModels({ view, random, stack }, request)
-  const newIdentity = () => ({ id: newClusterObjectId(random), userId: callerIdOf(call), nowMs: store.clock.wallMs() })
-  const add = ({ spec }: TaskModel, requested: Task): void => {
-    const asked = { ...spec, task: requested.spec }
-    if (deployer) checkSpecSize(deployer, asked)
-    validateServiceSpec(asked)
-    const confined = account ? withConstraintOf(account, asked) : asked
-    const task = deployer ? claimOneOff(deployer, { ...requested, spec: confined.task }) : requested
-    if (deployer) authorizeOneOff(deployer, task)
-    view.create('task', task)
-  }
+  const model = findModel({ view, stack }, request)
+  const identity = { id: newClusterObjectId(random), userId: callerIdOf(call), nowMs: store.clock.wallMs() }
   const sources = request.earlier && listSources(view, { ...request.earlier, deployerId: deployer?.user.id })
-  const command = sources
-    ? toEarlierTask(view, model, { ...request, sources }, newIdentity())
-    : toCommandTask(view, model, request, newIdentity())
-  add(model, command)
-  if (sources || request.noDeps === true) return command
-  for (const dependency of dependencies) add(dependency, toDependencyTask(view, dependency, newIdentity()))
-  return command
+  const requested = sources
+    ? toEarlierTask(view, model, { ...request, sources }, identity)
+    : toCommandTask(view, model, request, identity)
+
+  const asked = { ...model.spec, task: requested.spec }
+  if (deployer) checkSpecSize(deployer, asked)
+  validateServiceSpec(asked)
+  const confined = account ? withConstraintOf(account, asked) : asked
+  const task = deployer ? claimOneOff(deployer, { ...requested, spec: confined.task }) : requested
+  if (deployer) authorizeOneOff(deployer, task)
+  view.create('task', task)
+  return task
 }
 
 /** Returns the task of a run. A deployer can find only its own runs. */

@@ -1,15 +1,12 @@
 /** Stops the one-off tasks that cannot continue, and removes those that are no longer needed. */
-import { ReleaseState, TaskState, type Task } from '../../../../proto/gen/objects.ts'
+import { TaskState, type Task } from '../../../../proto/gen/objects.ts'
 import type { Clock } from '../../../shared/base/clock.ts'
 import type { Logger } from '../../../shared/base/logger.ts'
 import { RoundLoop, type Cleanup } from '../../round-loop.ts'
 import { listOneOffTasks, type OneOffTask } from '../../service-state.ts'
 import type { ReadView, Store, WriteView } from '../../store/index.ts'
 import { isDead } from '../../task-rules/task-life.ts'
-import { serviceNameOf } from '../../volumes/mounts.ts'
-import { removeUnused } from '../releases/running/ending.ts'
-import { findService, isDrivenByLeader, listReleases, stackOfSpec } from '../releases/model/records.ts'
-import { findEndReason, stackOfTask } from './status.ts'
+import { findEndReason } from './status.ts'
 
 /** A command is removed when its client was not seen for this long. That happens when the client's manager dies. */
 const ABANDONED_AFTER_MS = 60_000
@@ -56,7 +53,7 @@ export class RunLoop extends RoundLoop {
     this.#checkedAtMs = nowMs
     const hasLostClient = nowMs - Math.max(oneOff.seenAtMs, this.#awakeSinceMs) > ABANDONED_AFTER_MS
     const isAbandoned = hasLostClient && !outlivesClient(task, nowMs)
-    if (oneOff.isDependency ? !isNeeded(view, task) : isAbandoned) {
+    if (isAbandoned) {
       removeOneOffTask(view, task)
       return
     }
@@ -74,38 +71,13 @@ export function outlivesClient(task: OneOffTask, nowMs: number): boolean {
   return !detachment.autoRemove && nowMs - (task.meta?.updatedAtMs ?? 0) < DETACHED_KEPT_MS
 }
 
-/**
- * Returns whether a command still needs a dependency task. The real service replaces it once a release creates that
- * service.
- */
-function isNeeded(view: ReadView, dependency: Task): boolean {
-  const stack = stackOfTask(dependency)
-  if (findService(view, stack, serviceNameOf(dependency)) !== undefined) return false
-  return listOneOffTasks(view, stack).some(({ oneOff }) => !oneOff.isDependency)
-}
-
 /** Returns the one-off task with this id, or undefined if it does not exist or is being removed. */
 export function findOneOffTask(view: ReadView, id: string): OneOffTask | undefined {
   const task = view.get('task', id)
   return task?.oneOff && task.desiredState < TaskState.REMOVE ? { ...task, oneOff: task.oneOff } : undefined
 }
 
-/**
- * Marks the task for removal: its node stops it, and the reaper deletes it. The networks of a failed release are
- * removed together with their last task.
- */
+/** Marks the task for removal: its node stops it, and the reaper deletes it. */
 export function removeOneOffTask(view: WriteView, task: OneOffTask): void {
   view.update('task', { ...task, desiredState: TaskState.REMOVE })
-  const stack = stackOfTask(task)
-  const [newest] = listReleases(view, stack)
-  // The next command of a complete release needs the networks again.
-  const needsNetworks = newest !== undefined && (isDrivenByLeader(newest) || newest.state === ReleaseState.COMPLETE)
-  if (!task.oneOff.fromRelease || needsNetworks) return
-  const ids = task.spec?.networks.map(({ target }) => target) ?? []
-  const own = ids.filter((id) => stackOfSpec(view.get('network', id)?.spec) === stack)
-  removeUnused(
-    view,
-    stack,
-    own.map((id) => ({ kind: 'network', id })),
-  )
 }

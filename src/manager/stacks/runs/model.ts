@@ -12,15 +12,10 @@ import type { CreateRunRequest } from '../../../../proto/gen/runs.ts'
 import { imagesIn, nameOf } from '../../../shared/access/index.ts'
 import { isPlaceholder } from '../../../shared/releases/built-images.ts'
 import { failedPrecondition, notFound } from '../../../shared/base/errors.ts'
-import { newClusterObjectId } from '../../../shared/base/ids.ts'
-import type { Random } from '../../../shared/base/random.ts'
-import { findServiceDatabase } from '../../../shared/service-spec/databases.ts'
 import { checkReferences } from '../../control/dependencies.ts'
-import { addNetwork } from '../../control/networks.ts'
-import { isJobMode, listOneOffTasks } from '../../service-state.ts'
-import type { ReadView, WriteView } from '../../store/index.ts'
+import type { ReadView } from '../../store/index.ts'
 import { findCommand, listSince } from '../releases/model/commands.ts'
-import { contentOf, findService, isVerified, listReleases, releaseId, stackOfSpec } from '../releases/model/records.ts'
+import { contentOf, findService, isVerified, listReleases, releaseId } from '../releases/model/records.ts'
 import { listServices } from '../../stack-index.ts'
 
 export interface TaskModel {
@@ -37,41 +32,30 @@ export interface PlannedRun extends CreateRunRequest {
 }
 
 export interface ModelContext {
-  readonly view: WriteView
-  readonly random: Random
+  readonly view: ReadView
   readonly stack: string
 }
 
 /**
- * Returns the models for a command and for the missing services that must start with it. Recreates the networks that a
- * failed release has removed.
+ * Returns the model for a command. For a service that a failed release has not created, it comes from that release.
  * @throws not-found `service-not-found`; failed-precondition `cannot-run`
  */
-export function prepareModels(
-  context: ModelContext,
-  { service: reference, release, planned }: PlannedRun,
-): { readonly model: TaskModel; readonly dependencies: readonly TaskModel[] } {
+export function findModel(context: ModelContext, { service: reference, release, planned }: PlannedRun): TaskModel {
   const { view, stack } = context
   const names = [`${stack}_${reference}`, reference]
   const prepared = release === undefined ? planned : findPrepared(context, release)
-  if (prepared !== undefined) return { model: toCommandModel(context, prepared, names), dependencies: [] }
+  if (prepared !== undefined) return toCommandModel(context, prepared, names)
 
   const [service] = names.flatMap((name) => findService(view, stack, name) ?? [])
-  if (service?.spec?.task)
-    return { model: { spec: { ...service.spec, task: service.spec.task }, service }, dependencies: [] }
+  if (service?.spec?.task) return { spec: { ...service.spec, task: service.spec.task }, service }
 
   const [newest] = listReleases(view, stack)
   const content = newest?.state === ReleaseState.FAILED ? contentOf(view, newest) : undefined
   const entry = content?.services.find(({ name }) => names.includes(name))
-  if (content === undefined || entry === undefined) {
-    const earlier = findEarlierCommand(context, names)
-    if (earlier === undefined) throw explainUnknown(context, reference, content)
-    return { model: toCommandModel(context, earlier, names), dependencies: [] }
-  }
-  return {
-    model: toModel(context, content, entry),
-    dependencies: listMissingDependencies(view, stack, content, entry).map((each) => toModel(context, content, each)),
-  }
+  if (content !== undefined && entry !== undefined) return toModel(context, content, entry)
+  const earlier = findEarlierCommand(context, names)
+  if (earlier === undefined) throw explainUnknown(context, reference, content)
+  return toCommandModel(context, earlier, names)
 }
 
 function findPrepared({ view, stack }: ModelContext, number: number): ReleaseContent {
@@ -111,44 +95,14 @@ function explainUnknown({ view, stack }: ModelContext, reference: string, failed
   return notFound('service-not-found', `stack ${stack} has no service ${reference}; ${advice}`)
 }
 
-/**
- * Returns the missing services to start with the command. All databases count, because a service may need one without
- * declaring it. Jobs are excluded, because the command is probably meant to debug their failure.
- */
-function listMissingDependencies(
-  view: ReadView,
-  stack: string,
-  { services }: ReleaseContent,
-  entry: ReleaseService,
-): readonly ReleaseService[] {
-  const needed = new Set([entry, ...services.filter(({ spec }) => findServiceDatabase(spec?.task) !== undefined)])
-  for (const { dependsOn } of needed)
-    for (const other of services) if (dependsOn.some(({ service }) => service === other.name)) needed.add(other)
-  const started = listOneOffTasks(view, stack).filter(({ oneOff }) => oneOff.isDependency)
-  const exists = (name: string): boolean =>
-    findService(view, stack, name) !== undefined || started.some((task) => task.serviceAnnotations?.name === name)
-  return [...needed].filter((each) => each !== entry && !isJobMode(each.spec) && !exists(each.name))
-}
-
-function toModel(context: ModelContext, content: ReleaseContent, { name, spec }: ReleaseService): TaskModel {
+function toModel({ view }: ModelContext, content: ReleaseContent, { name, spec }: ReleaseService): TaskModel {
   if (spec?.task === undefined || imagesIn(spec.task).some(isPlaceholder))
     throw failedPrecondition('cannot-run', `${name} has no image, because its release has failed before building one`)
-  checkReferences(context.view, spec.task)
-  const networks = spec.task.networks.map((config) => ({
-    ...config,
-    target: provideNetwork(context, content, config.target),
-  }))
-  return { spec: { ...spec, task: { ...spec.task, networks } }, service: undefined }
-}
-
-/** Returns the current id of one of the release's networks, and recreates the network if necessary. */
-function provideNetwork({ view, random, stack }: ModelContext, content: ReleaseContent, earlierId: string): string {
-  if (view.get('network', earlierId) !== undefined) return earlierId
-  const spec = content.networks[earlierId]
-  if (stackOfSpec(spec) !== stack) throw failedPrecondition('cannot-run', `the network ${nameOf({ spec })} was removed`)
-  const existing = view.byName('network', nameOf({ spec })).find((network) => stackOfSpec(network.spec) === stack)
-  if (existing !== undefined) return existing.id
-  const id = newClusterObjectId(random)
-  addNetwork(view, id, spec)
-  return id
+  checkReferences(view, spec.task)
+  const removed = spec.task.networks.find(({ target }) => view.get('network', target) === undefined)
+  if (removed !== undefined) {
+    const network = nameOf({ spec: content.networks[removed.target] })
+    throw failedPrecondition('cannot-run', `the network ${network} was removed; "essaim compose run" creates it again`)
+  }
+  return { spec: { ...spec, task: spec.task }, service: undefined }
 }

@@ -8,7 +8,7 @@ import { findTaskCause } from '../../../shared/causes/tasks.ts'
 import { isHeldBack } from '../../../shared/service-spec/databases.ts'
 import { formatRestriction } from '../../../shared/causes/restrictions.ts'
 import { parsePolicies } from '../../automation/policy.ts'
-import { listOneOffTasks, type OneOffTask } from '../../service-state.ts'
+import type { OneOffTask } from '../../service-state.ts'
 import type { ReadView } from '../../store/index.ts'
 import { staysFinished } from '../../task-rules/exit-marks.ts'
 import { createdAtMs, isDead, isDrained, isLost, isStuck, stateOf } from '../../task-rules/task-life.ts'
@@ -49,7 +49,6 @@ export function describeRun(view: ReadView, task: OneOffTask, nowMs: number): Ru
 function listStarting(view: ReadView, command: OneOffTask): readonly string[] {
   const stack = stackOfTask(command)
   const hasStarted = (task: Task): boolean => task.desiredState < TaskState.REMOVE && stateOf(task) >= TaskState.RUNNING
-  const missing = listOneOffTasks(view, stack).filter((task) => task.oneOff.isDependency && !hasStarted(task))
   const sleeping = listServices(view, stack)
     .filter((service) => parsePolicies(service.spec).scale?.withStack && !staysFinished(service))
     .filter(({ id }) => ![...view.tasks({ serviceId: id })].some(hasStarted))
@@ -58,7 +57,7 @@ function listStarting(view: ReadView, command: OneOffTask): readonly string[] {
     const census = service && observe(view, service)
     return census !== undefined && census.ready < census.desired
   })
-  return [...new Set([...missing.map(serviceNameOf), ...sleeping.map(nameOf), ...unhealthy])].sort()
+  return [...new Set([...sleeping.map(nameOf), ...unhealthy])].sort()
 }
 
 /** Returns why the cluster must stop the task now, or undefined. */

@@ -36,7 +36,7 @@ export function toCommandTask(view: ReadView, found: TaskModel, request: CreateR
     ...withoutClaims(task),
     runtime: { $case: 'container', value: protectDatabase(view, model, container, request) },
   }
-  const command = { ...toOneOff(view, model, identity, false), spec, desiredState: TaskState.READY }
+  const command = { ...toOneOff(view, model, identity), spec, desiredState: TaskState.READY }
   const { detachment } = request
   const awaitedServices = request.noDeps === true ? [] : (model.awaitedServices ?? [])
   return {
@@ -46,14 +46,7 @@ export function toCommandTask(view: ReadView, found: TaskModel, request: CreateR
   }
 }
 
-/** Creates a task that stands in for a missing service, under that service's DNS names. */
-export function toDependencyTask(view: ReadView, model: TaskModel, identity: NewOneOff): Task {
-  const { task } = model.spec
-  const networks = task.networks.map((config) => ({ ...config, aliases: [...config.aliases, nameOf(model)] }))
-  return { ...toOneOff(view, model, identity, true), spec: { ...task, networks }, desiredState: TaskState.RUNNING }
-}
-
-function toOneOff(view: ReadView, model: TaskModel, { id, userId, nowMs }: NewOneOff, isDependency: boolean): Task {
+function toOneOff(view: ReadView, model: TaskModel, { id, userId, nowMs }: NewOneOff): Task {
   return Task.fromPartial({
     id,
     ...findPlace(view, model),
@@ -64,7 +57,7 @@ function toOneOff(view: ReadView, model: TaskModel, { id, userId, nowMs }: NewOn
     logDriver: { name: 'none' },
     containment: findTaskContainment(view, model.spec),
     sharesDatabase: false,
-    oneOff: { userId, seenAtMs: nowMs, fromRelease: model.service === undefined, isDependency },
+    oneOff: { userId, seenAtMs: nowMs, fromRelease: model.service === undefined },
   })
 }
 

@@ -86,7 +86,7 @@ export const ReleaseOptions = z.object({
   Confirmed: z.optional(TEXTS),
   /** The `Digest` of the plan that the user has reviewed. The release is refused if its plan is another. */
   PlanDigest: z.optional(TEXT),
-  /** After this time the release fails, and rolls back. Default: 30 minutes. */
+  /** After this time the release fails. Default: 30 minutes. */
   TimeoutMs: z.optional(INTEGER),
 })
 export type ReleaseOptions = Infer<typeof ReleaseOptions>
@@ -437,7 +437,7 @@ export const ReleasePlan = z.object({
 })
 export type ReleasePlan = Infer<typeof ReleasePlan>
 
-/** `running` and `reverting` are the states of a release in progress. The others are final. */
+/** `running` and `reverting` are the states of a release in progress. `reverting` may have nothing to roll back. */
 export const ReleaseState = z.enum(['running', 'reverting', 'complete', 'failed', 'cancelled'])
 export type ReleaseState = Infer<typeof ReleaseState>
 

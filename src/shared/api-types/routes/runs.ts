@@ -23,7 +23,7 @@ export const StackRunRequest = z.strictObject({
   Release: z.optional(INTEGER),
   /** Takes the service's settings from this request with `Run`. Its plan must not have `NeedsRelease`. */
   Project: z.optional(ReleaseRequest),
-  /** Neither starts the services that this one needs, nor waits for them. */
+  /** Does not wait for the services that this one needs. */
   NoDeps: z.optional(FLAG),
   /** Once started, the command needs no client. It has a log, which is kept for an hour after its end. */
   Detach: z.optional(FLAG),

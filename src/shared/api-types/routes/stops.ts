@@ -39,10 +39,7 @@ export const StackActionRequest = z.strictObject({
   Timeout: z.optional(between(0, 86_400)),
   /** Act only on the named services, whatever `depends_on` says. */
   NoDeps: z.optional(FLAG),
-  /**
-   * Only for a stop. The next release gives the services new containers. If it fails, it starts their earlier
-   * versions.
-   */
+  /** Only for a stop. The next release gives the services new containers, and does not roll them back. */
   Down: z.optional(FLAG),
 })
 export type StackActionRequest = Infer<typeof StackActionRequest>

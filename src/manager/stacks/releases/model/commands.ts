@@ -6,7 +6,7 @@ import { containerOf } from '../../../service-state.ts'
 import { listServices } from '../../../stack-index.ts'
 import type { ReadView } from '../../../store/index.ts'
 import { isSameTask } from '../../../task-rules/same-spec.ts'
-import { contentOf, findService, isPreparatory, isVerified, isWrite, listReleases } from './records.ts'
+import { contentOf, findService, hasChanged, isPreparatory, isVerified, isWrite, listReleases } from './records.ts'
 import { seedsOf } from './specs.ts'
 
 export const findCommand = ({ services }: Pick<ReleaseContent, 'services'>): ReleaseService | undefined =>
@@ -99,7 +99,9 @@ export function bringsNewCode(view: ReadView, stack: string, { name, spec, preSt
  */
 export function findMigratingCommand(view: ReadView, deployment: Release): Release | undefined {
   const earlier = listReleases(view, deployment.stack).filter(({ number }) => number < deployment.number)
-  const found = listWrittenServices(view, deployment).flatMap(({ name, spec, before }) => {
+  const found = listWrittenServices(view, deployment).flatMap((entry) => {
+    const { name, spec } = entry
+    const { before } = findFirstAttempt(view, earlier, name) ?? entry
     const newCode = listCode(spec).difference(listCode(before))
     const sinceLastWrite = listSince(earlier, (each) => isRollback(each) || (isComplete(each) && writes(each, name)))
     return [...newCode].flatMap((item) => {
@@ -115,6 +117,21 @@ export function findMigratingCommand(view: ReadView, deployment: Release): Relea
     })
   })
   return earlier.findLast((release) => found.includes(release))
+}
+
+/**
+ * Returns a service's entry in the oldest release that has left it unverified. The next deployment finds the new code
+ * in place, but is still the one that completes its arrival.
+ * @param earlier the releases before that deployment, the newest first
+ */
+function findFirstAttempt(view: ReadView, earlier: readonly Release[], name: string): ReleaseService | undefined {
+  const attempt = listSince(earlier, isVerified).findLast(
+    (release) =>
+      release.skipsRollback === true &&
+      !isPreparatory(release) &&
+      release.steps.some((step) => step.name === name && hasChanged(step)),
+  )
+  return attempt && contentOf(view, attempt).services.find((entry) => entry.name === name)
 }
 
 const writes = ({ steps }: Release, name: string): boolean => steps.some((step) => step.name === name && isWrite(step))

@@ -149,6 +149,11 @@ export interface Tolerance {
   readonly ratio?: number
   /** Crashes before this time do not count, provided that the program started and its restart policy restarts it. */
   readonly graceUntilMs?: number
+  /**
+   * The restarts before `sinceMs` count after all, if a crash follows the grace period. A container that has crashed
+   * for long is restarted only once a minute.
+   */
+  readonly countsEarlierRestarts?: boolean
 }
 
 export interface ObservationContext {
@@ -203,10 +208,11 @@ function findLastCrash(
 /** As `findLastCrash`, for the failures that a task survives: restarts by its node, and a failing health check. */
 function findFailureInPlace(
   [task]: readonly Task[],
-  { sinceMs, crashes, graceUntilMs = 0 }: Tolerance,
+  { sinceMs, crashes, graceUntilMs = 0, countsEarlierRestarts = false }: Tolerance,
 ): Task | undefined {
   if (task === undefined) return undefined
-  const runs = listEarlierRuns(task).filter((run) => hasCrashed(run) && changedAtMs(run) >= sinceMs)
+  const isCounted = (run: Task): boolean => countsEarlierRestarts || changedAtMs(run) >= sinceMs
+  const runs = listEarlierRuns(task).filter((run) => hasCrashed(run) && isCounted(run))
   if (crashes === 1) {
     const hasTurnedUnhealthy = isUnhealthy(task.status) && phaseSinceMs(task) >= Math.max(sinceMs, graceUntilMs)
     return hasTurnedUnhealthy ? task : runs.find((run) => changedAtMs(run) >= graceUntilMs)

@@ -46,6 +46,8 @@ export const isWrite = ({ kind }: ReleaseStep): boolean => kind === StepKind.JOB
 /** Returns true for a step that creates, updates or removes a service. Revert steps do not count. */
 export const isChange = (step: ReleaseStep): boolean => isWrite(step) || step.kind === StepKind.REMOVE
 
+export const hasChanged = (step: ReleaseStep): boolean => isChange(step) && step.startedAtMs > 0
+
 export const newStep = (kind: StepKind, name = '', fields: Partial<ReleaseStep> = {}): ReleaseStep => ({
   ...ReleaseStep.create({ kind, name }),
   ...fields,

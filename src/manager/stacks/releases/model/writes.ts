@@ -199,6 +199,7 @@ export function restoreService(writer: Writer, entry: ReleaseService, earlier: S
     // As after an automatic rollback, `service rollback` must not bring the failed version back.
     previousSpec: undefined,
     previousSpecVersion: 0,
+    unverified: undefined,
     ...toEarlierTraits(entry),
     startFirstVersion: startsFirst ? specVersion : undefined,
     jobStatus: stopped(spec, runsOnce(spec) ? current.jobStatus : jobStatus),
@@ -211,6 +212,15 @@ export function restoreService(writer: Writer, entry: ReleaseService, earlier: S
 /** Keeps a service that had finished before the release from running the spec that a rollback has just written. */
 export function keepFinished(view: WriteView, id: string, { hadFinished }: ReleaseService): void {
   if (hadFinished === true) amend(view, id, (restored) => afterRollback(view, restored))
+}
+
+/**
+ * Gives a service that stays after a failed release a spec with fewer ports or routes.
+ * @throws the errors of `changeService`
+ */
+export function reduceService({ view, nowMs, number }: Writer, service: Service, spec: ServiceSpec): void {
+  const cause = `made to give back its ports and routes, because release ${number} did not succeed`
+  changeService(view, service, toUpdate(spec), { cause, atMs: nowMs })
 }
 
 /** Returns what a rollback must restore beside the spec. */

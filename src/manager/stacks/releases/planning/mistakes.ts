@@ -63,7 +63,9 @@ function wasDeployed(view: ReadView, stack: string, service: string): boolean {
 function askAboutDirectory(draft: Draft, project: ReleaseProject): void {
   const { view, stack } = draft.writer
   const complete = listReleases(view, stack).filter(({ state }) => state === ReleaseState.COMPLETE)
-  const [json] = complete.flatMap((release) => contentOf(view, release).projectJson ?? [])
+  // The services of a failed first release may run for a long time.
+  const unfinished = listReleases(view, stack).filter(({ skipsRollback }) => skipsRollback)
+  const [json] = [...complete, ...unfinished].flatMap((release) => contentOf(view, release).projectJson ?? [])
   const running = json === undefined ? project : (JSON.parse(json) as ReleaseProject)
   if (isOtherProject(running, project)) {
     draft.report({

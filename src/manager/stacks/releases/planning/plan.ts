@@ -34,6 +34,7 @@ import { planFiles, planUnusedFiles } from './files.ts'
 import { checkFailedLookups, checkMissedImages } from './lookups.ts'
 import { planHostDirectories, withHomes } from './host-directories.ts'
 import { planNetworks, planUnusedNetworks } from './networks.ts'
+import { skipsRollback } from './no-rollback.ts'
 import { planPoints, withPointStep } from './points.ts'
 import { planPorts } from './ports.ts'
 import { planReadOnlyFiles } from './read-only-files.ts'
@@ -57,7 +58,7 @@ import { planScope } from './partial.ts'
 
 export interface PlannedRelease extends Pick<
   Release,
-  'points' | 'restored' | 'notes' | 'commitSubject' | 'commitAuthor' | 'acceptedRisks' | 'selection'
+  'points' | 'restored' | 'notes' | 'commitSubject' | 'commitAuthor' | 'acceptedRisks' | 'selection' | 'skipsRollback'
 > {
   readonly number: number
   readonly rollbackTo: number
@@ -147,7 +148,7 @@ function findGoal(
   }
 }
 
-type StackPlan = ServicePlan & Pick<Release, 'points'>
+type StackPlan = ServicePlan & Pick<Release, 'points' | 'skipsRollback'>
 
 function planImages(draft: Draft, desired: DesiredStack): StackPlan {
   const planned = planBuildSteps(draft, desired)
@@ -170,6 +171,7 @@ function planChanges(draft: Draft, request: ReleaseRequest, desired: DesiredStac
 
   // After `planServices`, the view has the new services, and only `existing` has the old ones.
   const existing = listServices(view, stack)
+  const hasNoWayBack = skipsRollback(draft, desired)
   const planned = planServices(draft, desired, files)
   const { builds } = planned
   checkFailedLookups(draft, request)
@@ -198,7 +200,7 @@ function planChanges(draft: Draft, request: ReleaseRequest, desired: DesiredStac
   if (!draft.isRollback) askAboutMistakes(draft, desired, existing, request.openPorts)
   draft.report(...listRouteEffects())
   reportRouteWarnings(draft, steps)
-  return { ...planned, services, steps, points }
+  return { ...planned, services, steps, points, skipsRollback: hasNoWayBack || undefined }
 }
 
 function reportRouteWarnings(draft: Draft, steps: readonly ReleaseStep[]): void {
@@ -250,6 +252,7 @@ function finishPlan(
     content,
     steps: plan.steps,
     points: plan.points,
+    skipsRollback: plan.skipsRollback,
     restored: draft.restored,
     notes: assessment.notes,
   }

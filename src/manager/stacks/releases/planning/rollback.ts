@@ -166,7 +166,11 @@ function chooseTarget(draft: Draft, number: number, oldVariables: boolean): Rele
   const { view, stack } = draft.writer
   const releases = listReleases(view, stack)
   const hasOtherValues = oldVariables ? createValueCheck(view, stack) : () => false
-  const isOther = (release: Release): boolean => differs(draft, listRestored(draft, release)) || hasOtherValues(release)
+  // A release without a rollback may have left the earlier specs, but stopped. They are still the ones to return to.
+  const newest = releases.find((release) => !isPreparatory(release))
+  const isLeftUnfinished = newest?.skipsRollback === true && newest.state !== ReleaseState.COMPLETE
+  const isOther = (release: Release): boolean =>
+    isLeftUnfinished || differs(draft, listRestored(draft, release)) || hasOtherValues(release)
   const found = releases.find((release) =>
     number === 0 ? isVerified(release) && isOther(release) : release.number === number,
   )

@@ -31,6 +31,7 @@ import { askAboutUsedServices } from './prunes.ts'
 import { planSlotVolumes } from './slot-volumes.ts'
 import { findService, isSameVersion, listReleases, newStep, releaseId } from '../model/records.ts'
 import { isScheduled, listFieldChanges, listSecretValues, replicasOf, runsOnce } from '../model/specs.ts'
+import { readEarlierState } from '../model/unverified.ts'
 import { becomesJob, deployService, dropService, keepFinished, readTraits, chooseForceUpdate } from '../model/writes.ts'
 import { planOrder, sortServices, type DesiredService, type Movers, type ServiceOrder } from './service-order.ts'
 import { checkPlacement, listChangedVolumes, listIgnoredPasswords, warnOfFailures } from './service-effects.ts'
@@ -156,7 +157,7 @@ function toFinalSteps(written: readonly Outcome[], order: ServiceOrder, hadRoute
 
 /** Returns the entry of a service that the file no longer has. */
 function toDroppedEntry(view: ReadView, service: Service, isPruned: boolean): ReleaseService {
-  const specs = isPruned ? { before: service.spec } : { spec: service.spec, isLeftover: true }
+  const specs = isPruned ? { before: service.spec, ...readEarlierState(service) } : { spec: service.spec, isLeftover: true }
   return ReleaseService.create({ name: nameOf(service), hasOrder: true, ...readTraits(view, service), ...specs })
 }
 
@@ -264,7 +265,8 @@ function toOutcome(draft: Draft, entry: DesiredService, current: Service | undef
   const hasNewLogin = containerOf(current.spec)?.registryAuth !== containerOf(entry.spec)?.registryAuth
   const isSame = isSameService(current.spec, entry.spec)
   const starts = impact.startsTasks || entry.endsStop === true || entry.startsEnded === true
-  const onlyStarts = starts && isSame && !hasNewLogin && !impact.replacesTasks
+  const needsVerification = impact.startsTasks && current.unverified !== undefined
+  const onlyStarts = starts && isSame && !hasNewLogin && !impact.replacesTasks && !needsVerification
   // A finished service runs again as a job does, which is no edit of the stack.
   const Action = onlyStarts && entry.hadFinished === true ? 'run' : about.Action
   const isShown = Kind === 'job' || starts || (!isSame && Fields.length > 0)
@@ -326,7 +328,9 @@ function findImpact(draft: Draft, entry: DesiredService, current: Service, next:
   const addedReplicas = countReplicas(next) - countReplicas(current)
   const isFinished = hasFinished(view, next)
   if (!isFinished && !isSameTask(before, desired)) return starting('moves the tasks that no longer fit their nodes')
-  if (addedReplicas !== 0) return (addedReplicas > 0 ? starting : keeping)('adds or removes tasks')
+  const needsVerification = current.unverified !== undefined && !isFinished && observe(view, next).desired > 0
+  if (addedReplicas !== 0) return (addedReplicas > 0 || needsVerification ? starting : keeping)('adds or removes tasks')
+  if (needsVerification) return starting('verifies its tasks again')
   // As in Compose, the result of a repeated run does not decide about the deployment, so its step is not watched.
   if (entry.startsEnded === true) return keeping(STARTS_ENDED)
   return keeping(isFinished ? STAYS_FINISHED : 'its tasks keep running')
@@ -373,7 +377,7 @@ function toWrite({ entry, current, startsTasks, replacesTasks }: Outcome) {
   const hasNewCode = replacesTasks && !isSameVersion(entry.spec, current?.spec)
   // A migration may need a stopped service without saying so. So that starts as early as a new one, unless it has new
   // code that must wait for the migration.
-  const startsEarly = entry.endsStop === true && (!hasNewCode || entry.wasDatabase)
+  const startsEarly = (entry.endsStop === true || entry.wasUnverified === true) && (!hasNewCode || entry.wasDatabase)
   return { name: entry.name, exists: current !== undefined && !startsEarly, startsTasks }
 }
 

@@ -6,11 +6,12 @@ import { hasExitsLevel } from '../../../task-rules/exit-marks.ts'
 import { hasDisplacedSeeds } from '../model/commands.ts'
 import { findService } from '../model/records.ts'
 import { runsOnce } from '../model/specs.ts'
+import { readEarlierState } from '../model/unverified.ts'
 import type { Draft } from './draft.ts'
 
 /**
- * Sets `endsStop`, `startsEnded`, `wasDown`, `isRecreated` and `followsRestart`. In a rollback, the entry still has the
- * values of the earlier release.
+ * Sets `endsStop`, `startsEnded`, `wasDown`, `wasUnverified`, `isRecreated` and `followsRestart`. In a rollback, the
+ * entry still has the values of the earlier release.
  * @param replaced the services whose tasks the release replaces. It must be complete for this service's dependencies
  */
 export function planStart<Entry extends ReleaseService>(
@@ -31,14 +32,15 @@ export function planStart<Entry extends ReleaseService>(
   const lacksItsFiles = [current?.spec, entry.spec].every((spec) => hasDisplacedSeeds(view, stack, spec))
   const isDeployment = draft.kind === 'desired'
   const restoresFiles = lacksItsFiles && (isDeployment || (draft.isRollback && keepsRunning))
-  if (endsStop || followsRestart || restoresFiles) draft.untouched.delete(entry.name)
+  const needsVerification = draft.isRollback && keepsRunning && current.unverified !== undefined
+  if (endsStop || followsRestart || restoresFiles || needsVerification) draft.untouched.delete(entry.name)
   const isRecreated =
     current !== undefined && (wasDown || restoresFiles || (isDeployment && entry.isRecreated === true))
   return {
     ...entry,
     endsStop: endsStop || undefined,
     startsEnded: (current && mayStartEnded(draft, entry.name, current)) || undefined,
-    wasDown: wasDown || undefined,
+    ...readEarlierState(current),
     isRecreated: isRecreated || undefined,
     followsRestart: followsRestart || undefined,
   }

@@ -15,6 +15,8 @@ export function endCopies(run: Run): boolean {
     ({ volumeIds, replacedData }) => volumeIds.length + Object.keys(replacedData).length > 0,
   )
   if (step === undefined) return false
+  // The next deployment copies nothing, so the services that this one has not reached need their volumes too.
+  if (step.state === StepState.DONE && run.release.skipsRollback === true) return false
   dropCopies(run.view, step, run.nowMs)
   // A completed step has already added these notes.
   if (step.state !== StepState.DONE) noteReplacedData(run, step)

@@ -1,4 +1,4 @@
-/** Ends a release: rolls it back after a failure, and removes the objects that are no longer needed. */
+/** Ends a release: rolls back what has a working version to return to, and removes the unused objects. */
 import { FailureAction, ReleaseState, StepKind, StepState, TaskState } from '../../../../../proto/gen/objects.ts'
 import type { ReleaseStep, Service, Task } from '../../../../../proto/gen/objects.ts'
 import { EssaimError } from '../../../../shared/base/errors.ts'
@@ -22,6 +22,7 @@ import { findFailure, findLiveTask, formatLostNode, isSettled, observe } from '.
 import { FILE_KINDS, isFileNeeded } from '../planning/files.ts'
 import { isHeldByPoint } from './point-steps.ts'
 import {
+  hasChanged,
   hasEnded,
   isChange,
   isPreparatory,
@@ -38,7 +39,9 @@ import { CONTINUE, WROTE, type ReleaseVerdict } from '../step-result.ts'
 import { noteSkippableCheck } from '../verifying/traffic.ts'
 import { compareFiles, listProofs } from '../verifying/unchanged-files.ts'
 import { restoreService, stopJob } from '../model/writes.ts'
-import { listStartSteps, recordStart, waitsInVain } from './down.ts'
+import { findFallback } from '../model/unverified.ts'
+import { findReducedSpec, giveBack, hasFreedPorts, markOneVerified, settleOne, stays } from './staying.ts'
+import { noteSkippedRollback, noteStayingServices } from './staying.ts'
 import { endCopies } from './copies.ts'
 import { convertUnchangedService } from './unchanged-services.ts'
 import { discardFailedPulls } from '../model/tags.ts'
@@ -58,12 +61,10 @@ type UndoResult = typeof CONTINUE | typeof WROTE
 export function rollBack(run: Run, verdict: ReleaseVerdict): void {
   const { cause, service } = verdict
   const { steps, id } = run.release
-  const undone = listUndone(run, verdict)
-  const staying = listDatabasesThatStay(run, undone)
-  const reverts = undone
-    .filter((step) => !staying.includes(step.name))
-    .map((step) => newStep(StepKind.REVERT, step.name))
-  for (const job of steps) if (job.kind === StepKind.JOB && hasChanged(job) && job.name !== service) noteJob(run, job)
+  const reverts = listReverted(run, verdict).map((step) => newStep(StepKind.REVERT, step.name))
+  const isUndoneJob = ({ kind, name }: ReleaseStep): boolean =>
+    kind === StepKind.JOB && name !== service && run.release.skipsRollback !== true && !stays(run, name)
+  for (const job of steps.filter(hasChanged).filter(isUndoneJob)) noteJob(run, job)
   noteFailedMigration(run, verdict)
   noteSkippableCheck(run, cause)
   endImages(run.view, id, 'the release has ended')
@@ -77,7 +78,7 @@ export function rollBack(run: Run, verdict: ReleaseVerdict): void {
     state: ReleaseState.REVERTING,
     deadlineMs: run.nowMs + ROLLBACK_TIMEOUT_MS,
     cancelled: isCancellation(cause),
-    steps: [...steps.map(toEnded), ...reverts.reverse(), ...listStartSteps(run)],
+    steps: [...steps.map(toEnded), ...reverts.reverse()],
   })
 }
 
@@ -92,7 +93,22 @@ function listFailedSteps(steps: readonly ReleaseStep[], { cause, service }: Rele
   return named.filter(steps.some(isOpenBuild) ? isOpenBuild : isChange)
 }
 
-/** Returns the steps whose changes must be rolled back. */
+/** Returns the steps of the services that the rollback has to write, and notes which ones stay. */
+function listReverted(run: Run, verdict: ReleaseVerdict): readonly ReleaseStep[] {
+  if (run.release.skipsRollback === true) {
+    noteSkippedRollback(run)
+    return []
+  }
+  const undone = listUndone(run, verdict)
+  const staying = undone.filter(({ name }) => stays(run, name))
+  noteStayingServices(run, staying)
+  const databases = listDatabasesThatStay(run, undone)
+  return undone.filter((step) =>
+    staying.includes(step) ? findReducedSpec(run, step.name) !== undefined : !databases.includes(step.name),
+  )
+}
+
+/** Returns the steps whose changes the release may roll back. */
 function listUndone(run: Run, { service: name }: ReleaseVerdict): readonly ReleaseStep[] {
   // Clients may already have written to the restored data, and the newer code does not match its schema.
   if (hasExchangedData(run.release)) {
@@ -128,8 +144,6 @@ function noteFailedMigration(run: Run, { service, cause }: ReleaseVerdict): void
   if (step === undefined || !run.isMigration(step) || !hasChanged(step) || cause.code === 'cannot-start') return
   run.note(`the migration ${service} may have written before it ended; what it has done to the data stays`)
 }
-
-const hasChanged = (step: ReleaseStep): boolean => isChange(step) && step.startedAtMs > 0
 
 /**
  * Returns the databases that must not roll back, because their new server may have opened the files. For a renamed
@@ -184,17 +198,15 @@ function mayHaveStarted(run: Run, { serviceId, startedAtMs }: ReleaseStep): bool
 
 /** Executes the steps of a rollback. Like `advance`, each call changes at most one service. */
 export function revert(run: Run): void {
+  if (settleOne(run)) return
   const isLate = run.nowMs >= run.release.deadlineMs
   for (const step of run.release.steps.filter((each) => each.kind === StepKind.REVERT && !hasEnded(each))) {
     if (step.state !== StepState.PENDING) follow(run, step, isLate)
     else if (undo(run, step, isLate).kind === 'wrote') return
   }
-  const starts = run.release.steps.filter((step) => step.kind === StepKind.START && !hasEnded(step))
-  for (const step of starts.filter(({ state }) => state === StepState.PENDING)) if (recordStart(run, step)) return
-  for (const step of starts.filter(({ state }) => state === StepState.RUNNING)) {
-    if (waitsInVain(run, step)) fail(run, step, 'it starts when the services that it depends on are ready')
-    else follow(run, step, isLate)
-  }
+  // A rollback that version 0.5.0 has begun may have steps that start services after `down`.
+  for (const step of run.release.steps)
+    if (step.kind === StepKind.START && !hasEnded(step)) run.end(step, StepState.SKIPPED)
   if (run.release.steps.every(hasEnded) && !awaitsRecovery(run) && !awaitsLog(run)) finish(run)
 }
 
@@ -226,10 +238,11 @@ const awaitsLog = ({ release }: Run): boolean => release.failedTaskId !== '' && 
 function undo(run: Run, step: ReleaseStep, isLate: boolean): UndoResult {
   const entry = run.entryOf(step.name)
   const service = run.serviceOf(step.name)
+  if (stays(run, step.name)) return reduce(run, step, service)
   if (stopJob(run.view, service)) return WROTE
   // Check again, because a new database server may have started since the rollback began.
-  const stays = listDatabasesThatStay(run, run.release.steps.filter(hasChanged)).includes(step.name)
-  if (stays || !isSameVersion(entry.spec, service?.spec)) {
+  const keepsServer = listDatabasesThatStay(run, run.release.steps.filter(hasChanged)).includes(step.name)
+  if (keepsServer || !isSameVersion(entry.spec, service?.spec)) {
     // If the orchestrator has already rolled the service back, wait for its tasks. Otherwise leave it as it is.
     if (isSameVersion(entry.before, service?.spec)) run.start(step, service?.id)
     else run.end(step, StepState.SKIPPED)
@@ -238,6 +251,24 @@ function undo(run: Run, step: ReleaseStep, isLate: boolean): UndoResult {
   if (!awaitUnchangedFiles(run, step)) return CONTINUE
   const isNew = entry.before === undefined || runsOnce(entry.spec) !== runsOnce(entry.before)
   return service !== undefined && isNew ? withdraw(run, step, service, isLate) : restore(run, step, service, isLate)
+}
+
+/** Makes a service that stays give back what the other services need. */
+function reduce(run: Run, step: ReleaseStep, service: Service | undefined): UndoResult {
+  const spec = findReducedSpec(run, step.name)
+  if (service === undefined || spec === undefined) {
+    run.end(step, StepState.SKIPPED)
+    return CONTINUE
+  }
+  try {
+    giveBack(run, service, step.name, spec)
+    run.start(step, service.id)
+    return WROTE
+  } catch (error) {
+    if (!(error instanceof EssaimError)) throw error
+    fail(run, step, error.message)
+    return CONTINUE
+  }
 }
 
 /**
@@ -270,10 +301,10 @@ function restore(run: Run, step: ReleaseStep, service: Service | undefined, isLa
   if (entry.before === undefined || (service === undefined && !isLate && run.release.steps.some(hasSuccessor)))
     return CONTINUE
   try {
-    const spec = withManualScaling(entry.before, entry.spec, service?.spec)
-    // After `down`, no old task serves. An unchanged service, such as the database, need not restart a second time.
-    const forceUpdate = (entry.wasDown === true ? service?.spec : spec)?.task?.forceUpdate ?? 0
-    const restored = restoreService(run.writer, entry, { ...spec, task: spec.task && { ...spec.task, forceUpdate } })
+    const fallback = findFallback(service)
+    const spec = withManualScaling(fallback ?? entry.before, entry.spec, service?.spec)
+    const restored = restoreService(run.writer, entry, spec)
+    if (fallback !== undefined) run.recordRestoredSpec(step.name, fallback)
     run.start(step, restored.id)
     if (discardFailedPulls(run.view, run.release.stack, { failed: entry.spec, restored: spec }))
       run.note('the rollback has discarded the pulled images; pull again before you retry the upgrade')
@@ -293,6 +324,11 @@ function restore(run: Run, step: ReleaseStep, service: Service | undefined, isLa
 /** Ends a revert step when its service runs the earlier version again, or has no tasks left. */
 function follow(run: Run, step: ReleaseStep, isLate: boolean): void {
   const service = run.view.get('service', step.serviceId)
+  // Only a service that stays still has this mark. Its tasks may be failing, so only its ports are worth a wait.
+  if (service?.unverified !== undefined) {
+    if (isLate || hasFreedPorts(service)) run.end(step, StepState.SKIPPED)
+    return
+  }
   if (hasRolledBack(run, step, service)) {
     // Wait for the failed version's tasks to stop. Until then they may consume a queue, and `exec` may enter them.
     const tasks = [...run.view.tasks({ serviceId: step.serviceId })]
@@ -351,7 +387,7 @@ export function finish(run: Run): void {
     return
   }
   const hasFailed = release.state === ReleaseState.REVERTING
-  if (!hasFailed && convertUnchangedService(run)) return
+  if (!hasFailed && (convertUnchangedService(run) || markOneVerified(run))) return
   // Cleaning up the copies needs its own transaction.
   if (hasFailed && endCopies(run)) return
   if (hasFailed) noteDataRollback(run)
@@ -363,17 +399,15 @@ export function finish(run: Run): void {
 }
 
 /**
- * Returns the objects that a failed release created and should now remove. A failed first release keeps its secrets and
- * configs for `stack run`, until the stack is removed or forgotten.
+ * Returns the objects that a failed release created and should now remove. A release that leaves its services also
+ * leaves these, so that `stack run` works for a service that it has not reached.
  */
-function listAbandoned({ view, release, content }: Run): Run['content']['created'] {
-  const mayBeExamined =
-    !release.cancelled && release.steps.some(hasChanged) && listServices(view, release.stack).length === 0
-  return content.created.filter(({ kind }) => kind === 'network' || !mayBeExamined)
+function listAbandoned({ release, content }: Run): Run['content']['created'] {
+  return release.skipsRollback === true && release.steps.some(hasChanged) ? [] : content.created
 }
 
 /** Removes each candidate secret, config or network that is unused. */
-export function removeUnused(view: WriteView, stack: string, candidates: Run['content']['created']): void {
+function removeUnused(view: WriteView, stack: string, candidates: Run['content']['created']): void {
   const objects = candidates.slice(0, MAX_REMOVALS)
   for (const kind of FILE_KINDS) {
     const files = objects.filter((each) => each.kind === kind && view.get(kind, each.id) !== undefined)

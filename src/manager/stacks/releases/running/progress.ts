@@ -15,6 +15,7 @@ import type { ReadView } from '../../../store/index.ts'
 import { findEarlierRun, formatLostNode, formatProgress, observe } from '../model/observe.ts'
 import { isOpen } from './point-steps.ts'
 import { contentOf, findService, hasEnded, isDrivenByLeader, isWrite } from '../model/records.ts'
+import { lackedWorkingVersion } from '../model/unverified.ts'
 import { describeUpgrade } from './upgrades.ts'
 
 /**
@@ -45,7 +46,9 @@ export function describeProgress(view: ReadView, release: Release, step: Release
 
 function adviseOnSlowStart(view: ReadView, release: Release, { kind, name, serviceId }: ReleaseStep): string {
   const limit = 'it gets five minutes, unless its start_period is longer'
-  const hadService = contentOf(view, release).services.some((entry) => entry.name === name && entry.before)
+  const hadService = contentOf(view, release).services.some(
+    (entry) => entry.name === name && entry.before && !lackedWorkingVersion(entry),
+  )
   const isDown = ![...view.tasks({ serviceId })].some((task) => stateOf(task) === TaskState.RUNNING)
   if (kind !== StepKind.UPDATE || !hadService || !isDown || !isDrivenByLeader(release)) return limit
   return `${limit}, and is down meanwhile; "essaim stack cancel ${release.stack}" rolls back now`

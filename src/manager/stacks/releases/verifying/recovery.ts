@@ -32,7 +32,9 @@ const ENOUGH_REQUESTS = 2 * MIN_REQUESTS
  * last revert step.
  */
 export function awaitsRecovery(run: Run): boolean {
-  if (run.memory.hasCheckedRecovery || run.release.cancelled || findPhase(run.release) !== 'reverted') return false
+  const { cancelled, skipsRollback } = run.release
+  if (cancelled || skipsRollback === true) return false
+  if (run.memory.hasCheckedRecovery || findPhase(run.release) !== 'reverted') return false
   const doubtful = listRouted(run).filter((routed) => hasVisitors(run, routed) && !hasRecovered(run, routed))
   if (doubtful.length > 0 && measureStageMs(run) < CHECK_MS) return true
   run.memory.hasCheckedRecovery = true

@@ -27,6 +27,8 @@ const MAX_RESTART_WATCH_MS = 60_000
  * ready, and rely on being restarted. This gives them 15 s.
  */
 export const CRASHES_AT_FIRST_START = 4
+/** How long a service that was already crashing may go on with that, while the release repairs what it needs. */
+const RECOVERY_MS = 10_000
 
 /** Returns the service's `failure_action`, or undefined if the Compose file sets none. */
 export function failureActionOf(run: Run, name: string): FailureAction | undefined {
@@ -46,7 +48,7 @@ export function verifyStep(
   ratio = census.service.spec?.update?.maxFailureRatio ?? 0,
 ): ReleaseCause | undefined {
   const graceUntilMs = failureActionOf(run, step.name) === undefined ? ignoreCrashesUntilMs(run, step) : 0
-  const cause = run.creates(step.name)
+  const cause = run.lacksWorkingVersion(step.name)
     ? verifyStart(run, step, census, mayChangeSeveralServices(run) ? CRASHES_AT_FIRST_START : 1, graceUntilMs)
     : findFailure(run, census, { sinceMs: step.startedAtMs, crashes: 1, ratio, graceUntilMs })
   if (cause !== undefined) return cause
@@ -77,8 +79,8 @@ function explainPause(step: ReleaseStep, { service, slots }: TaskCensus): Releas
 }
 
 /**
- * Returns why a new service or job has failed, or undefined while it may succeed. Crashes count only after its possible
- * dependencies have had time to become ready.
+ * Returns why a starting service or job has failed, or undefined while it may succeed. Crashes count only after its
+ * possible dependencies have had time to become ready.
  * @param crashes the number of crashes after which a slot has failed
  * @param excusedMs crashes before this time do not count
  */
@@ -89,7 +91,9 @@ export function verifyStart(
   crashes: number,
   excusedMs = 0,
 ): ReleaseCause | undefined {
-  const tolerance = { sinceMs: step.startedAtMs, crashes, graceUntilMs: excusedMs }
+  const countsEarlierRestarts = crashes > 1 && run.entryOf(step.name).wasUnverified === true
+  const graceUntilMs = Math.max(excusedMs, countsEarlierRestarts ? step.startedAtMs + RECOVERY_MS : 0)
+  const tolerance = { sinceMs: step.startedAtMs, crashes, graceUntilMs, countsEarlierRestarts }
   const cause = findFailure(run, census, tolerance)
   if (cause === undefined || startsDatabase(run, step)) return cause
 
@@ -97,7 +101,7 @@ export function verifyStart(
   const readyTimesMs = others.map((other) =>
     other.kind === StepKind.JOB ? migratedAtMs(run, other, step) : serverReadyAtMs(run, other, step),
   )
-  return findFailure(run, census, { ...tolerance, graceUntilMs: Math.max(excusedMs, ...readyTimesMs) })
+  return findFailure(run, census, { ...tolerance, graceUntilMs: Math.max(graceUntilMs, ...readyTimesMs) })
 }
 
 function startsDatabase(run: Run, { name, watched }: ReleaseStep): boolean {

@@ -484,6 +484,17 @@ test('a rollback with data undoes the commands that ran the new code early, and 
   assert.equal((await scene.plan(migration)).NeedsRelease, true)
 })
 
+test('a rollback with data undoes the command of an upgrade whose first up has failed after down', async () => {
+  const scene = await startShop()
+  const confirmed = [START_STOPPED]
+  await scene.ask(ControlService.stopStack, StackActionRequest.create({ stack: 'shop', isDown: true }))
+  await scene.run(5_000)
+  await scene.deploy({ ...toRunRequest(version(2), 'web', 'db'), confirmed })
+  assert.equal((await scene.deploy({ ...toRequest(version(2, { web: { exits: 1 } })), confirmed })).State, 'failed')
+  assert.equal((await scene.deploy(version(2))).State, 'complete')
+  assert.equal((await scene.begin(WITH_DATA)).RollbackTo, 1)
+})
+
 test('a command with new code does not start without its restore point', async () => {
   const scene = await startShop({}, () => NO_SPACE)
   const failed = await scene.deploy(toRunRequest(version(2), 'web'))

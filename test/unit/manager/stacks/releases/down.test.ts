@@ -2,10 +2,11 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ControlService } from '../../../../../proto/gen/control.ts'
+import { FailureAction } from '../../../../../proto/gen/objects.ts'
 import { StackActionRequest } from '../../../../../proto/gen/stops.ts'
 import { START_STOPPED } from '../../../../../src/shared/releases/choices.ts'
-import { toRequest, type ReleaseScene, type StackSketch } from '../../../../sim/release-scene.ts'
-import { OLD, shop, withShop } from './shop.ts'
+import { toRequest, toRollback, ReleaseScene, type StackSketch } from '../../../../sim/release-scene.ts'
+import { OLD, shop, startsOf, toRunRequest, withShop } from './shop.ts'
 
 async function down(scene: ReleaseScene, ...services: readonly string[]): Promise<void> {
   await scene.ask(ControlService.stopStack, StackActionRequest.create({ stack: 'shop', services, isDown: true }))
@@ -31,28 +32,70 @@ test('the next release gives new containers only to the services that are down',
   assert.deepEqual((await scene.plan(shop('app:1'))).Changes, [])
 })
 
-for (const broken of ['db', 'migrate', 'web']) {
-  test(`the earlier version runs again if ${broken} fails after down`, async () => {
+const CRASHES = { exits: 1, runsMs: 1 }
+
+for (const [broken, running] of Object.entries({
+  db: [],
+  migrate: ['shop_db postgres:16'],
+  web: ['shop_db postgres:16', 'shop_worker app:2'],
+})) {
+  test(`no earlier code starts if ${broken} fails after down, and a rollback then returns to it`, async () => {
     const scene = await withShop()
     await down(scene)
-    const { State, Notes } = await scene.deploy(toUp(shop('app:2', { [broken]: { exits: 1, runsMs: 1 } })))
-    assert.equal(State, 'failed')
+    const oldStarts = startsOf(scene, 'app:1').length
+    const { State, Steps } = await scene.deploy(toUp(shop('app:2', { [broken]: CRASHES })))
+    assert.deepEqual([State, Steps.filter(({ Kind }) => Kind === 'revert')], ['failed', []])
+    await scene.run(120_000)
+    assert.deepEqual(scene.listRunning(), running)
+    assert.equal(startsOf(scene, 'app:1').length, oldStarts)
+
+    const rollback = await scene.deploy({ ...toRollback(0), confirmed: [START_STOPPED] })
+    assert.deepEqual([rollback.State, rollback.RollbackTo], ['complete', 1])
     assert.deepEqual(scene.listRunning(), OLD)
-    assert.doesNotMatch(Notes.join(), /not rolled back/)
-    if (broken !== 'db') assert.equal(scene.starts.filter(({ service }) => service === 'shop_db').length, 2)
   })
 }
 
-test('a release that ends before it has changed anything starts the services in their order', async () => {
-  const scene = await withShop()
+test('failure_action: rollback does not start the earlier code after down either', async () => {
+  const web = { update: { failureAction: FailureAction.ROLLBACK } }
+  const scene = await withShop({ web })
   await down(scene)
-  await scene.run(600_000)
-  const startCount = scene.starts.length
+  const oldStarts = startsOf(scene, 'app:1').length
+  assert.equal((await scene.deploy(toUp(shop('app:2', { web: { ...web, ...CRASHES } })))).State, 'failed')
+  assert.equal(startsOf(scene, 'app:1').length, oldStarts)
+})
+
+test('a release that ends before it has changed anything leaves the services down, and says so', async () => {
+  const scene = await withShop()
+  await scene.deploy(shop('app:2'))
+  await down(scene)
   const build = { name: 'build.invalid/shop/web', context: '' }
   const { State, Notes } = await scene.deploy({ ...toUp({ ...shop(build.name), build }), timeoutMs: 1_000 })
-  assert.equal(State, 'failed')
-  assert.doesNotMatch(Notes.join(), /not rolled back/)
-  assert.deepEqual(scene.listRunning(), OLD)
-  const order = scene.starts.slice(startCount).map(({ service }) => service)
-  assert.ok(order.indexOf('shop_db') < order.indexOf('shop_web'))
+  assert.deepEqual([State, scene.listRunning()], ['failed', []])
+  assert.match(Notes.join(), /have not been started: .*shop_web/)
+  assert.equal((await scene.begin({ ...toRollback(0), confirmed: [START_STOPPED] })).RollbackTo, 2)
+})
+
+test('the release that follows down and a command is not rolled back, although the database runs', async () => {
+  const scene = await withShop()
+  await down(scene)
+  await scene.deploy({ ...toRunRequest(shop('app:2'), 'migrate', 'db'), confirmed: [START_STOPPED] })
+  const { Notes } = await scene.deploy(toUp(shop('app:2', { cache: {}, web: CRASHES })))
+  assert.match(Notes.join(), /nothing was removed or rolled back/)
+  assert.deepEqual(scene.listRunning(), ['shop_cache app:1', 'shop_db postgres:16', 'shop_worker app:2'])
+})
+
+test('a service that was running rolls back, even if another one was down', async () => {
+  const scene = await withShop()
+  await down(scene, 'worker')
+  const { Notes } = await scene.deploy(toUp(shop('app:2', { web: { exits: 1 } })))
+  assert.deepEqual(scene.listRunning(), OLD.with(-1, 'shop_worker app:2'))
+  assert.match(Notes.join(), /stay as they are, and have not rolled back: shop_worker/)
+})
+
+test('a service that was down and has been pruned does not return', async () => {
+  const scene = await ReleaseScene.start()
+  await scene.deploy({ services: { web: {}, admin: { port: 81 } } })
+  await down(scene, 'admin')
+  await scene.deploy(toUp({ prune: true, services: { web: {}, console: { port: 81, ...CRASHES } } }))
+  assert.deepEqual(scene.listRunning(), ['shop_web app:1'])
 })

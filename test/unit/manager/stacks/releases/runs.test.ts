@@ -78,16 +78,11 @@ test('a run ends with its node or its service, and does not hold up the removal 
   assert.equal((await follow(scene, id)).message, 'service shop_web was removed')
 })
 
-test('the database of a failed first release runs for a command, until a release brings the real one', async () => {
-  const db = { image: 'postgres:16' }
-  const scene = await startShop({ db, web: { exits: 1, secret: 'key' } })
-  assert.deepEqual(scene.names('service'), [])
-  await run(scene)
-  const id = await run(scene)
-  assert.deepEqual(scene.listRunning(), ['shop_db postgres:16'])
-  assert.equal((await scene.deploy({ services: { db, web: {} } })).State, 'complete')
-  assert.deepEqual(scene.listRunning(), ['shop_db postgres:16', 'shop_web app:1'])
-  assert.equal((await follow(scene, id)).state, 'ready')
+test('a command runs with the settings of a service that a failed first release has not reached', async () => {
+  const migrate = { replicas: 'job', exits: 1 } as const
+  const scene = await startShop({ migrate, web: { secret: 'key', network: 'own', needs: { migrate: 'COMPLETED' } } })
+  assert.deepEqual(scene.names('service'), ['shop_migrate'])
+  assert.equal((await follow(scene, await run(scene))).state, 'ready')
 })
 
 test("a deployer's runs count against the stack's limits, and are closed to its colleagues", async () => {

@@ -1,0 +1,55 @@
+/** Takes from a spec the ports and routes that other services need back. Pure. */
+import type { ServiceSpec } from '../../../../../proto/gen/objects.ts'
+import { nameOf } from '../../../../shared/access/index.ts'
+import { hostOf, parseRoutes, routeLabels, type Labels } from '../../../../shared/http-routes/index.ts'
+import { containerOf } from '../../../service-state.ts'
+import { sharesPort, withContainer } from './specs.ts'
+
+/**
+ * Returns the spec without the ports of `owners`, and without its routes if these compete with theirs. It keeps all
+ * other ports, because a change of the ports replaces the tasks.
+ */
+export function withoutClaimsOf(spec: ServiceSpec, owners: readonly ServiceSpec[]): ServiceSpec {
+  const { endpoint } = spec
+  const ports = (endpoint?.ports ?? []).filter(
+    (port) => !owners.some((owner) => sharesPort(owner, { ...spec, endpoint: endpoint && { ...endpoint, ports: [port] } })),
+  )
+  const reduced = { ...spec, endpoint: endpoint && { ...endpoint, ports } }
+  return owners.some((owner) => competeForRequests(spec, owner)) ? withoutRoutes(reduced) : reduced
+}
+
+const hasServiceRoutes = ({ annotations }: ServiceSpec): boolean =>
+  Object.keys(routeLabels(annotations?.labels ?? {})).length > 0
+
+/** The cluster's ingress reads the labels of services, and a project's own Traefik those of containers. */
+function readRouteLabels(spec: ServiceSpec): Labels {
+  return routeLabels((hasServiceRoutes(spec) ? spec.annotations?.labels : containerOf(spec)?.labels) ?? {})
+}
+
+function withoutRoutes(spec: ServiceSpec): ServiceSpec {
+  const routing = readRouteLabels(spec)
+  const strip = (labels: Labels = {}): Labels =>
+    Object.fromEntries(Object.entries(labels).filter(([key]) => !Object.hasOwn(routing, key)))
+  if (!hasServiceRoutes(spec)) return withContainer(spec, { labels: strip(containerOf(spec)?.labels) })
+  return { ...spec, annotations: { name: nameOf({ spec }), labels: strip(spec.annotations?.labels) } }
+}
+
+/** Returns true if both may serve one host, or define a router, a middleware or a load balancer of the same name. */
+function competeForRequests(left: ServiceSpec, right: ServiceSpec): boolean {
+  if (!listDefinitions(left).isDisjointFrom(listDefinitions(right))) return true
+  const rightHosts = listHosts(right)
+  return listHosts(left).some((host) => rightHosts.some((other) => host === other || [host, other].includes(undefined)))
+}
+
+/** Returns names such as `traefik.http.routers.web`. */
+function listDefinitions(spec: ServiceSpec): ReadonlySet<string> {
+  const keys = Object.keys(readRouteLabels(spec))
+  return new Set(keys.flatMap((key) => /^traefik\.http\.[^.]+\.[^.]+/.exec(key.toLowerCase())?.[0] ?? []))
+}
+
+/** Returns the host of each alternative of each rule, or undefined for one that is not limited to a host. */
+function listHosts(spec: ServiceSpec): readonly (string | undefined)[] {
+  // The port does not matter here.
+  const { routers } = parseRoutes(nameOf({ spec }), readRouteLabels(spec), [1])
+  return routers.flatMap(({ terms }) => terms.map(hostOf))
+}

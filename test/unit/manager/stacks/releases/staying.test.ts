@@ -1,0 +1,126 @@
+/** What a failed release leaves in place, and how the next one verifies that. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { ReleaseScene, toRollback, type StackSketch } from '../../../../sim/release-scene.ts'
+import { OLD, shop, stepsOf, withShop } from './shop.ts'
+
+const DATABASE = { image: 'postgres:16', directory: '/srv/db' }
+const countStarts = (scene: ReleaseScene, name: string): number =>
+  scene.starts.filter(({ service }) => service === name).length
+
+/** Makes each run of a service exit with 1, until the returned function is called. */
+function keepCrashing(scene: ReleaseScene, name: string): () => void {
+  let isCrashing = true
+  const crash = (): void => {
+    if (!isCrashing) return
+    for (const { worker, taskId } of scene.running(name)) worker.containers.exit(taskId, { exitCode: 1, error: '' })
+    scene.cluster.clock.after(500, crash)
+  }
+  crash()
+  return () => (isCrashing = false)
+}
+
+test('a failed first release leaves its containers, and the same files are verified again until they work', async () => {
+  const scene = await ReleaseScene.start()
+  const stack: StackSketch = { services: { db: DATABASE, web: { needs: { db: 'STARTED' } } } }
+  const finishImport = keepCrashing(scene, 'shop_web')
+  const first = await scene.deploy(stack)
+  assert.deepEqual([first.State, scene.names('service')], ['failed', ['shop_db', 'shop_web']])
+  assert.match(first.Notes.join(), /nothing was removed or rolled back/)
+
+  const second = await scene.deploy(stack)
+  assert.deepEqual([second.Number, second.State], [2, 'failed'])
+  assert.deepEqual(new Set(second.Changes.map(({ Effect }) => Effect)), new Set(['verifies its tasks again']))
+  // The service is restarted only once a minute by now, so four more crashes would take minutes.
+  assert.ok(Date.parse(second.EndedAt!) - Date.parse(second.CreatedAt) < 120_000)
+
+  finishImport()
+  assert.equal((await scene.deploy(stack)).State, 'complete')
+  assert.equal(countStarts(scene, 'shop_db'), 1)
+  assert.deepEqual((await scene.plan(stack)).Changes, [])
+  assert.equal((await scene.history()).length, 3)
+})
+
+test('a first release starts nothing that it has not reached, and its failed migration gets no more attempts', async () => {
+  const scene = await ReleaseScene.start()
+  const { State, Notes } = await scene.deploy(shop('app:1', { migrate: { exits: 1, retries: true } }))
+  const attempts = countStarts(scene, 'shop_migrate')
+  await scene.run(120_000)
+  assert.deepEqual([State, scene.listRunning()], ['failed', ['shop_db postgres:16', 'shop_worker app:1']])
+  assert.match(Notes.join(), /have not been started: shop_web/)
+  assert.equal(countStarts(scene, 'shop_migrate'), attempts)
+
+  assert.equal((await scene.deploy(shop('app:1'))).State, 'complete')
+  assert.deepEqual(scene.listRunning(), OLD)
+})
+
+test('a job outlasts the failure of a first release, but not its cancellation', async () => {
+  const job = { replicas: 'job', runsMs: 3_600_000 } as const
+  const scene = await ReleaseScene.start()
+  await scene.deploy({ services: { import: job, web: { exits: 1, runsMs: 1 } } })
+  assert.deepEqual(scene.listRunning(), ['shop_import app:1'])
+
+  const begun = await scene.begin({ name: 'blog', services: { import: job, web: {} } })
+  await scene.run(5_000)
+  await scene.end(await scene.cancel(begun))
+  assert.deepEqual(scene.listRunning(), ['blog_web app:1', 'shop_import app:1'])
+})
+
+test('releases roll back only once one has completed', async () => {
+  const scene = await ReleaseScene.start()
+  const deployWeb = (image: string, exits?: number) =>
+    scene.deploy({ services: { web: { image, ...(exits && { exits }) } } })
+  await deployWeb('app:1', 1)
+  await deployWeb('app:2', 1)
+  assert.equal(scene.imageOf('shop_web'), 'app:2')
+  await deployWeb('app:3')
+  assert.ok(stepsOf(await deployWeb('app:4', 1)).includes('revert shop_web done'))
+  assert.deepEqual(scene.listRunning(), ['shop_web app:3'])
+})
+
+test('a rollback leaves a new service with data untouched, and removes one without', async () => {
+  const scene = await withShop()
+  const added = { search: { directory: '/srv/search', port: 9200 }, cache: {} }
+  const { Notes } = await scene.deploy(shop('app:2', { ...added, worker: { exits: 1 } }))
+  assert.deepEqual(scene.listRunning(), [...OLD, 'shop_search app:1'].sort())
+  assert.equal(countStarts(scene, 'shop_search'), 1)
+  assert.match(Notes.join(), /stay as they are, and have not rolled back: shop_search/)
+
+  // It does not keep the next release from rolling back.
+  await scene.deploy(shop('app:3', { ...added, worker: { exits: 1 } }))
+  assert.equal(scene.imageOf('shop_web'), 'app:1')
+  const { Changes } = await scene.plan(shop('app:1', { search: added.search }))
+  assert.deepEqual(
+    Changes.map(({ Name, Effect }) => `${Name} ${Effect}`),
+    ['shop_search verifies its tasks again'],
+  )
+  assert.equal((await scene.deploy(toRollback(0))).RollbackTo, 1)
+  assert.deepEqual(scene.listRunning(), OLD)
+})
+
+test('a new service with data gives back the port and the route that it has taken', async () => {
+  const scene = await ReleaseScene.start()
+  await scene.enableHttp()
+  const front = { port: 8080, host: 'shop.example.org' }
+  await scene.deploy({ services: { web: front } })
+  const cms = { ...front, directory: '/srv/cms', exits: 1 }
+  const { State, Notes } = await scene.deploy({ prune: true, services: { cms } })
+  assert.equal(State, 'failed')
+  assert.match(Notes.join(), /shop_cms has given back/)
+  assert.doesNotMatch(Notes.join(), /not rolled back completely/)
+
+  const listClaims = (name: string) => {
+    const { endpoint } = scene.service(name)!
+    return [endpoint?.ports.map(({ publishedPort }) => publishedPort) ?? [], endpoint?.routed === true]
+  }
+  assert.deepEqual(listClaims('shop_web'), [[8080], true])
+  assert.deepEqual(listClaims('shop_cms'), [[], false])
+  assert.equal((await scene.history())[0]?.Number, 2)
+})
+
+test('a renamed service makes room for its predecessor, which needs the files', async () => {
+  const scene = await ReleaseScene.start()
+  await scene.deploy({ services: { web: { directory: '/srv/web' } } })
+  await scene.deploy({ prune: true, services: { www: { directory: '/srv/web', exits: 1 } } })
+  assert.deepEqual([scene.names('service'), scene.listRunning()], [['shop_web'], ['shop_web app:1']])
+})
