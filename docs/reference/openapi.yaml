@@ -1895,6 +1895,11 @@ paths:
             type: integer
             minimum: 0
             format: int64
+        - name: watch
+          in: query
+          description: The client waits for the release's end. While its user repeats this every second, nothing replaces it.
+          schema:
+            type: boolean
       responses:
         "200":
           description: Success.
@@ -1998,6 +2003,37 @@ paths:
               schema:
                 type: string
                 format: binary
+        default:
+          $ref: "#/components/responses/Error"
+  /stacks/{name}/releases/{number}/replace:
+    post:
+      operationId: postStacksByNameReleasesByNumberReplace
+      tags:
+        - stacks
+      description: Ends the user's own release without a rollback, so that another command can follow. It is refused if a
+        client watches the release, which takes three seconds to find out. It does nothing while that has
+        `Uninterruptible`.
+      x-role: deployer
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema:
+            type: string
+        - name: number
+          in: path
+          required: true
+          schema:
+            type: integer
+            minimum: 0
+            format: int64
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: "#/components/schemas/Release"
         default:
           $ref: "#/components/responses/Error"
   /stacks/{name}/restart:
@@ -5396,6 +5432,9 @@ components:
           format: date-time
         State:
           $ref: "#/components/schemas/ReleaseState"
+        Uninterruptible:
+          description: The work that must end before the release can be replaced, such as `the migration shop_migrate`.
+          type: string
         Error:
           description: Why it has failed, in one sentence.
           type: string
@@ -6084,6 +6123,17 @@ components:
         Progress:
           description: "How far it is, or what it waits for: `2 of 3 tasks run`."
           type: string
+        Crash:
+          description: "While the release is in progress: a task of the step that has crashed, and how. Its log has the details."
+          type: object
+          properties:
+            TaskID:
+              type: string
+            Error:
+              type: string
+          required:
+            - TaskID
+            - Error
       required:
         - Kind
         - Name

@@ -6709,6 +6709,15 @@ export const ControlService = {
     responseSerialize: (value: ReleaseReply) => Buffer.from(ReleaseReply.encode(value).finish()),
     responseDeserialize: (value: Buffer) => ReleaseReply.decode(value),
   },
+  replaceRelease: {
+    path: "/essaim.v1.Control/ReplaceRelease",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: ReleaseSelector) => Buffer.from(ReleaseSelector.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => ReleaseSelector.decode(value),
+    responseSerialize: (value: ReleaseReply) => Buffer.from(ReleaseReply.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => ReleaseReply.decode(value),
+  },
   /**
    * --- Builds ---
    * Only for essaimd: a step has the secrets of its build.
@@ -7627,6 +7636,7 @@ export interface ControlServer extends UntypedServiceImplementation {
   getReleaseContent: handleUnaryCall<ReleaseSelector, ReleaseReply>;
   getPendingVariables: handleUnaryCall<ReleaseSelector, ReleaseReply>;
   cancelRelease: handleUnaryCall<ReleaseSelector, ReleaseReply>;
+  replaceRelease: handleUnaryCall<ReleaseSelector, ReleaseReply>;
   /**
    * --- Builds ---
    * Only for essaimd: a step has the secrets of its build.
@@ -8121,6 +8131,21 @@ export interface ControlClient extends Client {
     callback: (error: ServiceError | null, response: ReleaseReply) => void,
   ): ClientUnaryCall;
   cancelRelease(
+    request: ReleaseSelector,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: ReleaseReply) => void,
+  ): ClientUnaryCall;
+  replaceRelease(
+    request: ReleaseSelector,
+    callback: (error: ServiceError | null, response: ReleaseReply) => void,
+  ): ClientUnaryCall;
+  replaceRelease(
+    request: ReleaseSelector,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: ReleaseReply) => void,
+  ): ClientUnaryCall;
+  replaceRelease(
     request: ReleaseSelector,
     metadata: Metadata,
     options: Partial<CallOptions>,

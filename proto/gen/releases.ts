@@ -229,8 +229,10 @@ export interface ReleaseSelector {
   readonly stack: string;
   /** Not used for a list. */
   readonly number: number;
-  /** Who cancels the release. */
+  /** Who cancels, replaces or watches the release. */
   readonly user: string;
+  /** Only for GetRelease: the caller waits for the release's end, and repeats this call until then. */
+  readonly watches?: boolean | undefined;
 }
 
 /** One of the types of src/shared/api-types/releases.ts. */
@@ -1770,7 +1772,7 @@ export const RollbackTarget = {
 };
 
 function createBaseReleaseSelector(): ReleaseSelector {
-  return { stack: "", number: 0, user: "" };
+  return { stack: "", number: 0, user: "", watches: undefined };
 }
 
 export const ReleaseSelector = {
@@ -1783,6 +1785,9 @@ export const ReleaseSelector = {
     }
     if (message.user !== "") {
       writer.uint32(26).string(message.user);
+    }
+    if (message.watches !== undefined) {
+      writer.uint32(4080).bool(message.watches);
     }
     return writer;
   },
@@ -1815,6 +1820,13 @@ export const ReleaseSelector = {
 
           message.user = reader.string();
           continue;
+        case 510:
+          if (tag !== 4080) {
+            break;
+          }
+
+          message.watches = reader.bool();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -1832,6 +1844,7 @@ export const ReleaseSelector = {
     message.stack = object.stack ?? "";
     message.number = object.number ?? 0;
     message.user = object.user ?? "";
+    message.watches = object.watches ?? undefined;
     return message;
   },
 };

@@ -142,6 +142,7 @@ testRoutes('releases', async () => {
   const job = { Name: 'slow_job', Labels, TaskTemplate: { ContainerSpec }, Mode: { ReplicatedJob: {} } }
   await client.call('POST /stacks/{name}/releases', { params: { name: 'slow' }, body: { Services: [{ Spec: job }] } })
   await client.call('POST /stacks/{name}/releases/{number}/cancel', { params: { name: 'slow', number: 1 } })
+  await client.call('POST /stacks/{name}/releases/{number}/replace', { params: { name: 'slow', number: 1 } })
 })
 
 testRoutes('git', async () => {

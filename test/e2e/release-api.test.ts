@@ -165,6 +165,7 @@ test('a viewer sees the releases without their values, and a deployer no other s
     'GET /stacks/bank/releases/1',
     'GET /stacks/bank/releases/1/content',
     'POST /stacks/bank/releases/1/cancel',
+    'POST /stacks/bank/releases/1/replace',
   ])
     assert.equal((await ci.call(route)).status, 404, route)
   for (const body of [{ Services: [], Prune: true }, { RollbackTo: 1 }])

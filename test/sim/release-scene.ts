@@ -343,6 +343,10 @@ export class ReleaseScene {
     return this.#json(ControlService.cancelRelease, { stack, number, user: 'anna' })
   }
 
+  replace({ Stack: stack, Number: number }: Release, user = ''): Promise<Release> {
+    return this.#json(ControlService.replaceRelease, { stack, number, user })
+  }
+
   history(stack = 'shop'): Promise<readonly Release[]> {
     return this.#json(ControlService.listReleases, { stack, number: 0, user: '' })
   }

@@ -56,13 +56,16 @@ export function releaseRoutes(deps: ReleaseRouteDeps): readonly ApiRoute[] {
       readReply(control.listReleases(toSelector(ctx, ctx.params), ctx.signal)),
     ),
     ownRoute('GET /stacks/{name}/releases/{number}', (ctx) =>
-      readReply(control.getRelease(toSelector(ctx, ctx.params), ctx.signal)),
+      readReply(control.getRelease({ ...toSelector(ctx, ctx.params), watches: ctx.query.watch }, ctx.signal)),
     ),
     ownRoute('GET /stacks/{name}/releases/{number}/content', (ctx) =>
       readReply(control.getReleaseContent(toSelector(ctx, ctx.params), ctx.signal)),
     ),
     ownRoute('POST /stacks/{name}/releases/{number}/cancel', (ctx) =>
       readReply(control.cancelRelease(toSelector(ctx, ctx.params), ctx.signal)),
+    ),
+    ownRoute('POST /stacks/{name}/releases/{number}/replace', (ctx) =>
+      readReply(control.replaceRelease(toSelector(ctx, ctx.params), ctx.signal)),
     ),
   ]
 }

@@ -5,7 +5,7 @@ import type { Cli, CommandSpec } from '../command.ts'
 import { formatCommand } from '../stack/consent.ts'
 import { TIMEOUT } from '../stack/stops.ts'
 import { findServices, openProject, type OpenedProject } from './project.ts'
-import { readTimeout, runAction } from './stops.ts'
+import { readTimeout, runAction, withFirstServices } from './stops.ts'
 
 export const down: CommandSpec = {
   name: 'down',
@@ -18,8 +18,9 @@ export const down: CommandSpec = {
   ],
   unsupported: { '--rmi': 'nodes delete unused images by themselves; "pull" and "build --no-cache" get new ones' },
   async run(cli, Services, options) {
-    const project = await openProject(cli, options, 'interrupt')
-    if (options['volumes'] === true) await refuseRemoval(cli, project, Services)
+    const opened = await openProject(cli, options, 'interrupt')
+    if (options['volumes'] === true) await refuseRemoval(cli, opened, Services)
+    const project = await withFirstServices(cli, opened)
     if (findServices(project, Services).length === 0) cli.stderr.write(`Nothing to stop in stack: ${project.stack}\n`)
     else await runAction(cli, project, 'stop', { Services, Down: true, ...readTimeout(options) })
     return 0

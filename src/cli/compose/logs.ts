@@ -67,7 +67,7 @@ export async function printLogs(
     cli.client().lines('GET /logs', { query: { ...subject, ...query }, signal: cli.signal })
 
   const started = replicas.filter(({ state }) => state !== 'created')
-  // A first release that has failed leaves no containers, but the nodes have archived their logs.
+  // A stack that was removed has no containers, but the nodes have archived their logs.
   if (started.length === 0) {
     const keys = names.length > 0 ? names : listServiceKeys(project.source)
     const needsOwnTails = window.tail !== undefined && keys.length > 1

@@ -4,10 +4,11 @@ import type { StackAction } from '../../shared/api-types/stops.ts'
 import { conflict, hasCode, messageOf, notFound } from '../../shared/base/errors.ts'
 import type { Cli, CommandSpec, OptionValues } from '../command.ts'
 import { toLines } from '../output/releases.ts'
+import { replaceRelease } from '../stack/replace.ts'
 import { NO_DEPS, parseSeconds, runStackAction, TIMEOUT, WAIT, type ActionOptions } from '../stack/stops.ts'
 import { describeUnappliedChanges } from './local-changes.ts'
 import { findServices, listInactiveServices, openProject, type OpenedProject } from './project.ts'
-import { listReplicas, MAX_CONCURRENT_CALLS, toContainerName, type ComposeReplica } from './replicas.ts'
+import { listReplicas, listServices, MAX_CONCURRENT_CALLS, toContainerName, type ComposeReplica } from './replicas.ts'
 
 export const stop: CommandSpec = {
   name: 'stop',
@@ -15,7 +16,7 @@ export const stop: CommandSpec = {
   help: 'Stop services, and keep them stopped',
   options: [TIMEOUT],
   async run(cli, Services, options) {
-    const project = await openProject(cli, options, 'interrupt')
+    const project = await withFirstServices(cli, await openProject(cli, options, 'interrupt'))
     await runAction(cli, project, 'stop', { Services, ...readTimeout(options) })
     return 0
   },
@@ -85,6 +86,16 @@ export const kill: CommandSpec = {
     await runAction(cli, project, 'stop', { Services, Timeout: 0 })
     return 0
   },
+}
+
+/**
+ * Ends a first release that is still building. It has no service to stop yet, and would start the stack after the stop.
+ * @throws the errors of `replaceRelease`
+ */
+export async function withFirstServices(cli: Cli, project: OpenedProject): Promise<OpenedProject> {
+  if (project.services.length > 0) return project
+  await replaceRelease(cli, project.stack)
+  return { ...project, services: await listServices(cli, project.stack) }
 }
 
 export const readTimeout = ({ timeout }: OptionValues): ActionOptions =>

@@ -9,7 +9,7 @@ import type { Cli, OptionValues } from '../command.ts'
 import { addToResult } from '../json-result.ts'
 import { describeRollback, formatChanges, formatStep, toLines } from '../output/releases.ts'
 import { createPaint, formatElapsed, isInteractive, type Paint } from '../output/style.ts'
-import { BuildLog, formatLastLines, hasBuildFailed, quote } from './logs.ts'
+import { BuildLog, CrashLogs, formatLastLines, hasBuildFailed, quote } from './logs.ts'
 
 const POLL_MS = 200
 /** Long enough for the election of a leader, and for the restart of a manager. */
@@ -31,12 +31,14 @@ const isStartingServices = ({ Steps }: Release): boolean =>
 export async function followRelease(cli: Cli, first: Release, { quiet, waitSeconds = 0 }: Following): Promise<Release> {
   const progress = quiet ? undefined : await createProgress(cli)
   const log = new BuildLog(cli)
+  const crashes = new CrashLogs(cli)
   let release = first
   let lastResponseMs = cli.now()
   let deadlineMs: number | undefined
   for (;;) {
     try {
       progress?.show(release, await log.readNewLines(release))
+      progress?.print(crashes.takeNew(release))
       if (!isInProgress(release)) break
       if (waitSeconds > 0 && isStartingServices(release)) {
         deadlineMs ??= cli.now() + waitSeconds * 1_000
@@ -46,16 +48,19 @@ export async function followRelease(cli: Cli, first: Release, { quiet, waitSecon
       await delay(POLL_MS, undefined, { signal: cli.signal })
       release = await cli.client().call('GET /stacks/{name}/releases/{number}', {
         params: { name: release.Stack, number: release.Number },
+        query: { watch: true },
         signal: cli.signal,
       })
       lastResponseMs = cli.now()
     } catch (error) {
       if (!cli.signal.aborted && !isRefusal(error) && cli.now() - lastResponseMs < PATIENCE_MS) continue
+      crashes.stop()
       progress?.end?.()
       cli.stderr.write(describeUnfinished(release))
       throw error
     }
   }
+  crashes.stop()
   progress?.end?.()
   return release
 }
@@ -71,6 +76,8 @@ export const describeUnfinished = ({ Stack, Number }: Release): string =>
 interface Progress {
   /** @param logLines the lines that the builds have written since the last call */
   show(release: Release, logLines: readonly string[]): void
+  /** Adds text that stays on the screen. */
+  print(text: string): void
   end?(): void
 }
 
@@ -101,6 +108,10 @@ class PlainProgress implements Progress {
       this.#cli.stdout.write(toLines([line]))
     }
     if (release.State === 'reverting') this.#showCause(release)
+  }
+
+  print(text: string): void {
+    if (text !== '') this.#cli.stdout.write(text)
   }
 
   #showCause(release: Release): void {

@@ -61,6 +61,13 @@ export class LiveProgress {
     this.#log = [...this.#log, ...logLines].slice(-MAX_LOG_LINES)
   }
 
+  /** Prints above the steps, which the next frame draws again. */
+  print(text: string): void {
+    if (text === '') return
+    this.#draw.clear()
+    this.#cli.stdout.write(`${stripVTControlCharacters(text)}\n`)
+  }
+
   /** Leaves all steps on the screen, and the log of a failed build. */
   end(): void {
     clearInterval(this.#timer)

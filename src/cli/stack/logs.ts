@@ -1,6 +1,6 @@
 /** Reads and quotes what the builds and tasks of a release have written. */
 import { buffer } from 'node:stream/consumers'
-import type { Release } from '../../shared/api-types/releases.ts'
+import type { Release, ReleaseStep } from '../../shared/api-types/releases.ts'
 import { messageOf } from '../../shared/base/errors.ts'
 import type { Cli } from '../command.ts'
 import { toLines } from '../output/releases.ts'
@@ -36,6 +36,53 @@ export class BuildLog {
     const lines = (this.#unfinishedLine + this.#decoder.decode(bytes, { stream: true })).split('\n')
     this.#unfinishedLine = lines.pop() ?? ''
     return lines.filter((line) => !LAYER_ID.test(line))
+  }
+}
+
+/**
+ * Reads the log of each service's first crash. A release tolerates the crashes of a starting service for about a
+ * minute, and the user should not have to wait that long for the reason.
+ */
+export class CrashLogs {
+  readonly #cli: Cli
+  readonly #stopped = new AbortController()
+  readonly #services = new Set<string>()
+  #unshown = ''
+
+  constructor(cli: Cli) {
+    this.#cli = cli
+  }
+
+  /** Returns the text that has arrived since the last call. Logs are read in the background, as a node may be slow. */
+  takeNew({ Steps }: Release): string {
+    for (const { Name, Crash } of Steps) {
+      if (Crash === undefined || this.#services.has(Name)) continue
+      this.#services.add(Name)
+      void this.#read(Name, Crash)
+    }
+    const text = this.#unshown
+    this.#unshown = ''
+    return text
+  }
+
+  stop(): void {
+    this.#stopped.abort()
+  }
+
+  async #read(service: string, { TaskID, Error }: NonNullable<ReleaseStep['Crash']>): Promise<void> {
+    const lines = await this.#readLastLines(service, TaskID).catch((error: unknown) => [
+      `(its log cannot be read: ${messageOf(error)})`,
+    ])
+    this.#unshown += toLines([`${service} has crashed: ${Error}`]) + quote(lines)
+  }
+
+  async #readLastLines(service: string, task: string): Promise<readonly string[]> {
+    const signal = AbortSignal.any([this.#stopped.signal, AbortSignal.timeout(LOG_TIMEOUT_MS)])
+    const query = { service: [service], task, tail: LAST_LINES }
+    const lines: string[] = []
+    for await (const { Lines = [] } of this.#cli.client().lines('GET /logs', { query, signal }))
+      lines.push(...Lines.map(({ Text }) => Text))
+    return lines
   }
 }
 

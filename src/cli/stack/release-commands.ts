@@ -38,6 +38,7 @@ import {
 } from './options.ts'
 import type { LocalProject, ProjectScope } from './project.ts'
 import { chooseRepeated } from './repeats.ts'
+import { replacingRelease } from './replace.ts'
 import type { ProjectSource } from './source.ts'
 import { awaitAction } from './stops.ts'
 import { storeVariables } from './variables.ts'
@@ -254,9 +255,10 @@ type Request = ReleaseRequest | RollbackRequest | ApplyRequest
 const fetchPlan = (cli: Cli, stack: string, body: Request): Promise<ReleasePlan> =>
   cli.client().call('POST /stacks/{name}/plan', { params: stackParams(stack), body, signal: cli.signal })
 
-function reportPlan(cli: Cli, plan: ReleasePlan, body: Request): void {
+/** @param shown the warnings that the user has already seen */
+function reportPlan(cli: Cli, plan: ReleasePlan, body: Request, shown: readonly string[] = []): void {
   addToResult(cli, { Plan: plan })
-  cli.stderr.write(toLines(plan.Warnings))
+  cli.stderr.write(toLines(plan.Warnings.filter((warning) => !shown.includes(warning))))
   if (plan.Changes.length === 0 && 'Sources' in body) cli.stderr.write(toLines(describeCopiedDirectories(body)))
 }
 
@@ -286,7 +288,7 @@ interface Submission {
   readonly stack: string
   readonly request: Request
   /** Sends the files that the builds need. It runs only when the plan is accepted. */
-  readonly upload?: () => Promise<void>
+  readonly upload?: (() => Promise<void>) | undefined
   /** They are stored when the release has started. */
   readonly newVariables?: Readonly<Record<string, string>>
 }
@@ -299,11 +301,7 @@ export async function release(
 ): Promise<number> {
   const timeout = options['timeout'] as string | undefined
   const limit = timeout === undefined ? {} : { TimeoutMs: Math.ceil(parseDuration('timeout', timeout) / 1e6) }
-  const { plan, confirm } = await planWithRepeats(cli, stack, { ...request, ...limit }, options)
-  reportPlan(cli, plan, request)
-  const consent = await askForConsent(cli, plan, { ...options, confirm })
-  await upload?.()
-  const started = await submit(cli, stack, { ...request, ...limit, ...consent })
+  const { plan, started } = await planAndSubmit(cli, { stack, request: { ...request, ...limit }, upload }, options)
   await storeVariables(cli, stack, newVariables)
   if (plan.OnlyStarts !== undefined && !isInProgress(started)) {
     addToResult(cli, { Release: started })
@@ -327,6 +325,33 @@ async function planWithRepeats(cli: Cli, stack: string, request: Request, option
   const first = await planWith((options['confirm'] as string[] | undefined) ?? [])
   const repeated = await chooseRepeated(cli, first.plan.Unrepeated ?? [], options['named'] as string[] | undefined)
   return repeated.length === 0 ? first : planWith([...first.confirm, ...repeated.map(toRepeatConsent)])
+}
+
+/**
+ * An earlier release is replaced only when this one is valid and has its consent. The stack may have changed by the
+ * time that release has ended, so the plan is then made again.
+ */
+async function planAndSubmit(cli: Cli, { stack, request, upload }: Submission, options: OptionValues) {
+  const { plan, confirm } = await planWithRepeats(cli, stack, request, options)
+  reportPlan(cli, plan, request)
+  const consent = await askForConsent(cli, plan, { ...options, confirm })
+  await upload?.()
+  const start = async () => ({ plan, started: await submit(cli, stack, { ...request, ...consent }) })
+  if (!changesVersion(request)) return start()
+
+  return replacingRelease(cli, stack, start, async () => {
+    const next = await fetchPlan(cli, stack, { ...request, Confirmed: consent.Confirmed ?? [] })
+    reportPlan(cli, next, request, plan.Warnings)
+    const isCovered = !next.Token && consent.PlanDigest === undefined
+    const renewed = isCovered ? consent : await askForConsent(cli, next, { ...options, confirm })
+    return { plan: next, started: await submit(cli, stack, { ...request, ...renewed }) }
+  })
+}
+
+/** Returns true for a deployment or a rollback. Other requests would not finish the work of a release that they end. */
+function changesVersion(request: Request): boolean {
+  if ('ApplyVariables' in request) return false
+  return 'RollbackTo' in request || (request.BuildOnly !== true && request.Run === undefined)
 }
 
 async function submit(cli: Cli, stack: string, body: Request): Promise<Release> {

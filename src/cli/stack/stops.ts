@@ -8,6 +8,7 @@ import { toLines } from '../output/releases.ts'
 import { announceWait } from '../waiting.ts'
 import { stackParams } from './options.ts'
 import { chooseRepeated } from './repeats.ts'
+import { replacingRelease } from './replace.ts'
 
 const POLL_MS = 200
 /** After this time, `stack rm` removes the other services anyway. A grace period may be hours, and a node may hang. */
@@ -38,7 +39,8 @@ export async function runStackAction(
   const { until = 'done', signal = cli.signal, ...body } = options
   const record = (request: StackActionRequest) =>
     cli.client().call(`POST /stacks/{name}/${action}`, { params: stackParams(stack), body: request })
-  const { Services, Unrepeated = [] } = await record(body)
+  const recording = action === 'stop' ? replacingRelease({ ...cli, signal }, stack, () => record(body)) : record(body)
+  const { Services, Unrepeated = [] } = await recording
   const repeated = await chooseRepeated(cli, Unrepeated)
   if (repeated.length > 0) await record({ Services: repeated, NoDeps: true })
   for (const service of Unrepeated.filter((each) => !repeated.includes(each)))

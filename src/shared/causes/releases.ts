@@ -178,7 +178,7 @@ export function formatReleaseCause(cause: ReleaseCause): string {
     case 'network-removed':
       return 'its network was removed during the release'
     case 'superseded':
-      return 'a later change came before all its tasks had started'
+      return 'a later change has replaced it'
   }
 }
 

@@ -77,6 +77,7 @@ const CONTROL_CALLS: Readonly<Record<string, Readonly<Record<string, MethodRule>
     GetReleaseContent: forUsers(reading(CONTROL)),
     GetPendingVariables: forUsers(reading(CONTROL)),
     CancelRelease: forUsers(CONTROL),
+    ReplaceRelease: forUsers(CONTROL),
   },
   builds: {
     WatchImageWork: LOCAL,

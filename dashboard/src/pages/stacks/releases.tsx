@@ -168,6 +168,11 @@ function Steps({ steps }: { readonly steps: readonly ReleaseStep[] }) {
         <li>
           <ui.State tone={STEP_TONES[step.State]}>{describeStep(step, steps)}</ui.State>
           <span class="muted small">{step.Progress ?? (step.State === 'skipped' && 'skipped')}</span>
+          {step.Crash && (
+            <a class="small" href={href('services', step.Name, { tab: 'logs' })} title={step.Crash.Error}>
+              Show the log of its crash
+            </a>
+          )}
         </li>
       ))}
     </ol>

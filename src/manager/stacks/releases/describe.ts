@@ -7,7 +7,8 @@ import { findReleaseCause, formatPublicCause, toPublicCause } from '../../../sha
 import { SERVICE } from '../../../shared/service-spec/service.ts'
 import { hasImageBackup } from '../../backup/index.ts'
 import type { ReadView } from '../../store/index.ts'
-import { describeProgress } from './running/progress.ts'
+import { describeProgress, findCrash } from './running/progress.ts'
+import { findUninterruptibleWork } from './running/replacing.ts'
 import { findCommand } from './model/commands.ts'
 import { contentOf, listReleases } from './model/records.ts'
 import { PUBLIC_FIELD } from './model/specs.ts'
@@ -50,6 +51,7 @@ export function toReleaseJson(view: ReadView, release: Release, showsValues: boo
   const changes = JSON.parse(contentOf(view, release).changesJson || '[]') as readonly Json.ReleaseChange[]
   const lostImages = release.lostImages.filter((image) => !hasImageBackup(view, image))
   const command = findCommand(contentOf(view, release))
+  const Uninterruptible = findUninterruptibleWork(view, release)
   const all = listReleases(view, release.stack)
   const isNewestComplete = all.find(({ state }) => state === ReleaseState.COMPLETE)?.id === release.id
   const isLive = isNewestComplete && all[0]?.id === release.id
@@ -65,6 +67,7 @@ export function toReleaseJson(view: ReadView, release: Release, showsValues: boo
     ...(release.commitAuthor && { CommitAuthor: release.commitAuthor }),
     CreatedAt: new Date(release.createdAtMs).toISOString(),
     ...(endedAtMs > 0 && { EndedAt: new Date(endedAtMs).toISOString() }),
+    ...(Uninterruptible !== undefined && { Uninterruptible }),
     ...toFailureJson(release, showsValues),
     ...(failedTaskId !== '' && { FailedTask: failedTaskId }),
     ...(lastLines && { LastLines: lastLines.split('\n') }),
@@ -75,12 +78,14 @@ export function toReleaseJson(view: ReadView, release: Release, showsValues: boo
     Changes: showsValues ? changes : changes.map(withoutValues),
     Steps: release.steps.map((step) => {
       const Progress = describeProgress(view, release, step, showsValues)
+      const Crash = findCrash(view, release, step)
       return {
         ...STEP_KINDS[step.kind],
         ...(step.name === command?.name && { IsCommand: true }),
         Name: step.name,
         State: STEP_STATES[step.state],
         ...(Progress && { Progress }),
+        ...(Crash && { Crash }),
       }
     }),
   }

@@ -1,12 +1,13 @@
-/** The calls that plan, start, show and cancel releases. */
+/** The calls that plan, start, show, cancel and replace releases. */
 import { isDeepStrictEqual } from 'node:util'
 import { Release, ReleaseOrigin, ReleaseState, StepKind } from '../../../../proto/gen/objects.ts'
 import type { GitCommit, ReleaseReply, ReleaseRequest, ReleaseSelector } from '../../../../proto/gen/releases.ts'
 import { findDeployer, mayDeploy, maySee, refusal } from '../../../shared/access/index.ts'
-import type { Clock } from '../../../shared/base/clock.ts'
+import { endsWithin, type Clock } from '../../../shared/base/clock.ts'
 import { readDate } from '../../../shared/base/dates.ts'
 import { conflict, invalidArgument, notFound, permissionDenied } from '../../../shared/base/errors.ts'
 import type { Random } from '../../../shared/base/random.ts'
+import { Waiters } from '../../../shared/base/waiters.ts'
 import { SKIP_TRAFFIC_CHECK } from '../../../shared/releases/choices.ts'
 import { requireAllowed } from '../../../shared/risks/index.ts'
 import { callerIdOf } from '../../control/as-user.ts'
@@ -26,6 +27,8 @@ import { planRelease, type PlannedRelease } from './planning/plan.ts'
 import { watchRoutes } from './planning/routes.ts'
 import { recordStarts } from './running/starts.ts'
 import { watch } from './running/recording.ts'
+import { replace } from './running/replacing.ts'
+import { tracksUnverified } from './model/unverified.ts'
 import { addRelease, contentOf, isDrivenByLeader, isInProgress, listReleases, releaseId } from './model/records.ts'
 import { isPreparatory, MAX_CONTENT_BYTES, sizeOf } from './model/records.ts'
 import { MAX_NOTES, Run, RunMemory } from './run.ts'
@@ -49,6 +52,8 @@ export interface ReleaseHandlerParts {
 /** Enough for a slow build and a long migration. Failures are usually noticed within seconds. */
 const DEFAULT_TIMEOUT_MS = 30 * 60_000
 const MAX_TIMEOUT_MS = 24 * 3_600_000
+/** A client that watches a release asks for it five times a second. If none has for this long, none is left. */
+const WATCH_GAP_MS = 3_000
 
 const ORIGINS = { desired: ReleaseOrigin.DEPLOY, rollback: ReleaseOrigin.ROLLBACK, variables: ReleaseOrigin.VARIABLES }
 
@@ -62,6 +67,7 @@ const reply = (value: unknown): ReleaseReply => ({ json: JSON.stringify(value) }
 
 export function releaseHandlers(parts: ReleaseHandlerParts) {
   const { store } = parts
+  const watchers = new Waiters<ReleaseSelector>()
   const show = (selector: Omit<ReleaseSelector, 'user'>, call: CallContext): ReleaseReply =>
     store.view((view) =>
       reply(toReleaseJson(view, findRelease(view, selector, call), permissionsOf(view, selector, call).deploys)),
@@ -99,6 +105,7 @@ export function releaseHandlers(parts: ReleaseHandlerParts) {
 
     /** @throws not-found `release-not-found`; permission-denied `user-removed` */
     async getRelease(selector: ReleaseSelector, call: CallContext): Promise<ReleaseReply> {
+      if (selector.watches === true) watchers.notify(selector)
       return show(selector, call)
     },
 
@@ -132,7 +139,46 @@ export function releaseHandlers(parts: ReleaseHandlerParts) {
       await store.update((view) => cancel(toRun(parts, view, findOwnRelease(view, selector, call)), selector.user))
       return show(selector, call)
     },
+
+    /** @throws the errors of `replaceUnwatched` */
+    async replaceRelease(selector: ReleaseSelector, call: CallContext): Promise<ReleaseReply> {
+      await replaceUnwatched(parts, watchers, selector, call)
+      return show(selector, call)
+    },
   }
+}
+
+/**
+ * Replaces the caller's own release, unless a client of the same user watches it.
+ * @param watchers is notified of each request of such a client
+ * @throws not-found `release-not-found`; permission-denied `user-removed`, `not-granted`; conflict
+ * `release-in-progress`
+ */
+async function replaceUnwatched(
+  parts: ReleaseHandlerParts,
+  watchers: Waiters<ReleaseSelector>,
+  selector: ReleaseSelector,
+  call: CallContext,
+): Promise<void> {
+  const { store, clock } = parts
+  const release = store.view((view) => findOwnRelease(view, selector, call))
+  if (!isDrivenByLeader(release)) return
+  const isOwn = release.user === selector.user && release.deployerId === callerIdOf(call)
+  if (!isOwn || !store.view(tracksUnverified)) throw refuseSecondCommand(release)
+
+  const isOfRelease = ({ stack, number, user }: ReleaseSelector): boolean =>
+    releaseId(stack, number) === release.id && user === release.user
+  const done = new AbortController()
+  const nextRequest = watchers.next(isOfRelease, AbortSignal.any([call.signal, done.signal]))
+  const isWatched = await endsWithin(clock, WATCH_GAP_MS, nextRequest).finally(() => done.abort())
+  await store.update((view) => {
+    const current = findOwnRelease(view, selector, call)
+    if (!isDrivenByLeader(current)) return
+    if (isWatched) throw refuseSecondCommand(current, ', and another command watches it')
+    const run = toRun(parts, view, current)
+    replace(run)
+    run.save()
+  })
 }
 
 function permissionsOf(view: ReadView, { stack }: Pick<ReleaseSelector, 'stack'>, call: CallContext) {
@@ -281,10 +327,14 @@ function requireNoStop(view: ReadView, stack: string): void {
 /** Throws if the leader is executing a release of the stack. A release that it only watches does not count. */
 function requireNoRelease(view: ReadView, stack: string): void {
   const [newest] = listReleases(view, stack)
-  if (newest === undefined || !isDrivenByLeader(newest)) return
-  const what = `release ${newest.number} of ${stack}${newest.user && ` by ${newest.user}`}`
-  const state = newest.state === ReleaseState.RUNNING ? 'is in progress' : 'is rolling back'
-  throw conflict('release-in-progress', `${what} ${state}; wait for it, or run "essaim stack cancel ${stack}"`)
+  if (newest !== undefined && isDrivenByLeader(newest)) throw refuseSecondCommand(newest)
+}
+
+function refuseSecondCommand({ stack, number, user, state }: Release, detail = ''): Error {
+  const what = `release ${number} of ${stack}${user && ` by ${user}`}`
+  const progress = state === ReleaseState.RUNNING ? 'is in progress' : 'is rolling back'
+  const advice = `wait for it, or run "essaim stack cancel ${stack}"`
+  return conflict('release-in-progress', `${what} ${progress}${detail}; ${advice}`)
 }
 
 /**

@@ -1,7 +1,7 @@
 /**
  * The releases of stacks. docs/design/releases.md explains the design.
  *
- * - `handlers.ts` has the calls that plan, start, show and cancel releases.
+ * - `handlers.ts` has the calls that plan, start, show, cancel and replace releases.
  * - `planning/` makes all changes of a release on a draft of the store. `stack diff` and the release use the same
  *   plan. Start reading at `plan.ts`.
  * - `running/` executes the plan's steps, and rolls back after a failure. Each change shares a transaction with the

@@ -16,7 +16,7 @@ import { planCommand, recordCommand } from './commands.ts'
 import { describeStack } from './state.ts'
 
 export function stopHandlers({ store, random }: { readonly store: Store; readonly random: Random }) {
-  /** @throws the errors of `requireAllowed` and `planCommand` */
+  /** @throws the errors of `requireAllowed`, `planCommand` and `requireChangeable` */
   async function record(
     action: StackAction,
     request: StackActionRequest,
@@ -25,12 +25,16 @@ export function stopHandlers({ store, random }: { readonly store: Store; readonl
     const { stack } = request
     const command = await store.update((view) => {
       requireAllowed(view, stack, call)
-      return planCommand(view, action, request, newClusterObjectId(random))
+      const planned = planCommand(view, action, request, newClusterObjectId(random))
+      // This comes last, because a client answers it by replacing the release.
+      requireChangeable(view, stack)
+      return planned
     })
     // One transaction for a large stack would exceed the store's limits. All are queued before any later change.
     const writes = command.names.map((name) =>
       store.update((view) => {
         requireAllowed(view, stack, call)
+        requireChangeable(view, stack)
         const service = findService(view, stack, name)
         if (service !== undefined) recordCommand(view, command, service)
       }),
@@ -54,9 +58,8 @@ export function stopHandlers({ store, random }: { readonly store: Store; readonl
   }
 }
 
-/** @throws permission-denied `not-granted`; conflict `release-in-progress` */
+/** @throws permission-denied `not-granted` */
 function requireAllowed(view: WriteView, stack: string, call: CallContext): void {
   const { user } = actAs(view, callerIdOf(call), [])
   if (user !== undefined) requireEntryPermissions({ user, facts: view, images: [] }, stack, 'stop or start')
-  requireChangeable(view, stack)
 }

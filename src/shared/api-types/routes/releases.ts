@@ -453,6 +453,8 @@ export const ReleaseStep = z.object({
   State: z.enum(['pending', 'running', 'done', 'failed', 'skipped']),
   /** How far it is, or what it waits for: `2 of 3 tasks run`. */
   Progress: z.optional(TEXT),
+  /** While the release is in progress: a task of the step that has crashed, and how. Its log has the details. */
+  Crash: z.optional(z.object({ TaskID: TEXT, Error: TEXT })),
 })
 export type ReleaseStep = Infer<typeof ReleaseStep>
 
@@ -482,6 +484,8 @@ export const Release = z.object({
   CreatedAt: TIME,
   EndedAt: z.optional(TIME),
   State: ReleaseState,
+  /** The work that must end before the release can be replaced, such as `the migration shop_migrate`. */
+  Uninterruptible: z.optional(TEXT),
   /** Why it has failed, in one sentence. */
   Error: z.optional(TEXT),
   /** The same for programs. */
@@ -543,7 +547,15 @@ export const RELEASE_ROUTES = {
   /** Lists the releases of a stack, newest first. */
   'GET /stacks/{name}/releases': { role: 'viewer', reply: z.array(Release) },
   /** Returns a release with its progress. */
-  'GET /stacks/{name}/releases/{number}': { role: 'viewer', params: RELEASE_PARAMS, reply: Release },
+  'GET /stacks/{name}/releases/{number}': {
+    role: 'viewer',
+    params: RELEASE_PARAMS,
+    query: z.object({
+      /** The client waits for the release's end. While its user repeats this every second, nothing replaces it. */
+      watch: z.optional(FLAG),
+    }),
+    reply: Release,
+  },
   /** Returns the files and specs of a release. */
   'GET /stacks/{name}/releases/{number}/content': { role: 'deployer', params: RELEASE_PARAMS, reply: ReleaseContent },
   /** Returns the output of a release's builds so far. It shows Dockerfiles, which can contain passwords. */
@@ -558,6 +570,11 @@ export const RELEASE_ROUTES = {
   },
   /** Cancels a release that is in progress. */
   'POST /stacks/{name}/releases/{number}/cancel': { role: 'deployer', params: RELEASE_PARAMS, reply: Release },
+  /**
+   * Ends the user's own release without a rollback, so that another command can follow. It is refused if a client
+   * watches the release, which takes three seconds to find out. It does nothing while that has `Uninterruptible`.
+   */
+  'POST /stacks/{name}/releases/{number}/replace': { role: 'deployer', params: RELEASE_PARAMS, reply: Release },
   /** Takes one pack of a project's files. Repeat it until nothing is missing. */
   'POST /stacks/{name}/files/{tree}': {
     role: 'deployer',

@@ -1,20 +1,24 @@
 /** Describes the progress of a step. It is computed on request, so that progress causes no writes. Pure. */
 import {
   DependencyCondition,
+  ProcessPhase,
   StepKind,
   StepState,
   TaskState,
   type Release,
   type ReleaseStep,
 } from '../../../../../proto/gen/objects.ts'
+import type * as Json from '../../../../shared/api-types/releases.ts'
+import { findTaskError, formatTaskError, toPublicError } from '../../../../shared/causes/task-sentences.ts'
 import { findTaskCause } from '../../../../shared/causes/tasks.ts'
+import { listRuns } from '../../../../shared/service-spec/process.ts'
 import { followCopies } from '../../../backup/index.ts'
 import { imagesState } from '../../images/index.ts'
-import { isLost, stateOf } from '../../../task-rules/task-life.ts'
+import { createdAtMs, hasCrashed, isLost, shouldRun, stateOf } from '../../../task-rules/task-life.ts'
 import type { ReadView } from '../../../store/index.ts'
-import { findEarlierRun, formatLostNode, formatProgress, observe } from '../model/observe.ts'
+import { changedAtMs, findEarlierRun, formatLostNode, formatProgress, observe } from '../model/observe.ts'
 import { isOpen } from './point-steps.ts'
-import { contentOf, findService, hasEnded, isDrivenByLeader, isWrite } from '../model/records.ts'
+import { contentOf, findService, hasEnded, isDrivenByLeader, isInProgress, isWrite } from '../model/records.ts'
 import { lackedWorkingVersion } from '../model/unverified.ts'
 import { describeUpgrade } from './upgrades.ts'
 
@@ -42,6 +46,24 @@ export function describeProgress(view: ReadView, release: Release, step: Release
   const isSlow = census.slots.some(([newest]) => findTaskCause(newest?.status)?.code === 'not-healthy-yet')
   if (!isSlow) return formatProgress(view, census)
   return `${formatProgress(view, census, showsQuotes)}; ${adviseOnSlowStart(view, release, step)}`
+}
+
+/**
+ * Returns a task of the step that has crashed, also if the release still tolerates that. Viewers may read the error.
+ * A container that was crashing before the step counts while it waits for its restart.
+ */
+export function findCrash(view: ReadView, release: Release, step: ReleaseStep): Json.ReleaseStep['Crash'] {
+  const startsTasks = step.watched || step.kind === StepKind.JOB
+  if (!isInProgress(release) || !startsTasks || step.serviceId === '') return undefined
+  for (const task of view.tasks({ serviceId: step.serviceId })) {
+    const crashed = listRuns([task]).find(hasCrashed)
+    const error = findTaskError(crashed?.status)
+    if (crashed === undefined || error === undefined) continue
+    const awaitsRestart = shouldRun(task) && task.status?.process?.phase === ProcessPhase.DOWN
+    const isOfStep = createdAtMs(task) >= step.startedAtMs || (shouldRun(task) && changedAtMs(crashed) >= step.startedAtMs)
+    if (isOfStep || awaitsRestart) return { TaskID: task.id, Error: formatTaskError(toPublicError(error)) }
+  }
+  return undefined
 }
 
 function adviseOnSlowStart(view: ReadView, release: Release, { kind, name, serviceId }: ReleaseStep): string {

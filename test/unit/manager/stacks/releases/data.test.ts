@@ -495,6 +495,14 @@ test('a rollback with data undoes the command of an upgrade whose first up has f
   assert.equal((await scene.begin(WITH_DATA)).RollbackTo, 1)
 })
 
+test('a rollback with data is not replaced', async () => {
+  const scene = await startShop()
+  await scene.deploy(version(2))
+  const begun = await scene.begin(WITH_DATA)
+  assert.equal((await scene.replace(begun)).Uninterruptible, 'the rollback with data')
+  assert.equal((await scene.end(begun)).State, 'complete')
+})
+
 test('a command with new code does not start without its restore point', async () => {
   const scene = await startShop({}, () => NO_SPACE)
   const failed = await scene.deploy(toRunRequest(version(2), 'web'))
