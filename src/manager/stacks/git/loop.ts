@@ -146,9 +146,11 @@ function findExpired(view: ReadView, source: GitSource, nowMs: number): readonly
  */
 function findLastUse(view: ReadView, { head, commit, outcome, handledAtMs, stack }: GitBranch): number {
   if (head !== commit || outcome === 'running') return Infinity
-  const times = listServices(view, stack).flatMap(({ scaling, endpoint }) => {
+  const times = listServices(view, stack).flatMap(({ scaling, endpoint, unverified }) => {
     if (scaling === undefined || endpoint?.routed !== true) return []
-    return scaling.replicas === 0 ? scaling.decidedAtMs : Infinity
+    if (scaling.replicas === 0) return scaling.decidedAtMs
+    // A failed release may have left a task that never finishes its start, and so never sleeps.
+    return unverified === undefined ? Infinity : []
   })
   return Math.max(handledAtMs, ...times)
 }
