@@ -46,8 +46,15 @@ test('up is refused while another up watches its release, and replaces that once
 })
 
 test('stop waits for the migration of a killed up, and says so', async () => {
-  const migrate = { ...QUICK, command: ['sh', '-c', 'echo migrating; until [ -e /go ]; do sleep 0.2; done'], deploy: {} }
-  writeProject('blog', { migrate, web: { ...SLOW, depends_on: { migrate: { condition: 'service_completed_successfully' } } } })
+  const migrate = {
+    ...QUICK,
+    command: ['sh', '-c', 'echo migrating; until [ -e /go ]; do sleep 0.2; done'],
+    deploy: {},
+  }
+  writeProject('blog', {
+    migrate,
+    web: { ...SLOW, depends_on: { migrate: { condition: 'service_completed_successfully' } } },
+  })
   await interruptUp('Run blog_migrate')
   await eventually('the migration', async () => (await run('essaim compose logs migrate')).includes('migrating'))
   await run(`${startUntil('stop', 'Waiting for the migration blog_migrate')}

@@ -1,5 +1,11 @@
 /** Formats plans and releases. Other users and containers have written their texts, so each line is made harmless. */
-import { describeStep, formatSubject, formatUser, isRollingBack, summarizeChanges } from '../../shared/api-types/release-texts.ts'
+import {
+  describeStep,
+  formatSubject,
+  formatUser,
+  isRollingBack,
+  summarizeChanges,
+} from '../../shared/api-types/release-texts.ts'
 import type {
   Release,
   ReleaseChange,

@@ -53,7 +53,9 @@ export async function replaceRelease(cli: Cli, stack: string): Promise<void> {
     }
   }
   const isReplaced = release.Cause?.Code === 'superseded'
-  cli.stderr.write(isReplaced ? `This command replaces ${name}, which no client was watching.\n` : `The ${name} has ended.\n`)
+  cli.stderr.write(
+    isReplaced ? `This command replaces ${name}, which no client was watching.\n` : `The ${name} has ended.\n`,
+  )
 }
 
 const describeWait = ({ Stack, Number }: Release, awaited: string): string =>

@@ -44,7 +44,10 @@ export { createStatusHandlers } from './status.ts'
 type ClusterHandlers = 'getCluster' | 'updateCluster' | 'listNodes' | 'getNode' | 'updateNode' | 'removeNode'
 type MaintenanceHandlers = `${'start' | 'change' | 'advance'}Maintenance` | 'forecastReboot'
 type ReleaseHandlers =
-  `${'plan' | 'create' | 'get' | 'cancel' | 'replace'}Release` | 'listReleases' | 'getReleaseContent' | 'getPendingVariables'
+  | `${'plan' | 'create' | 'get' | 'cancel' | 'replace'}Release`
+  | 'listReleases'
+  | 'getReleaseContent'
+  | 'getPendingVariables'
 type RunHandlers = `${'create' | 'follow' | 'start' | 'remove'}Run`
 type StopHandlers = `${'stop' | 'start' | 'restart'}Stack` | 'getStackState'
 type TagHandlers = 'getStackVersions' | 'recordPull'

@@ -41,7 +41,11 @@ function describeState(release: Release): Pick<HistoryEvent, 'Kind' | 'Level' | 
     count === 0
       ? 'has ended'
       : `has ended, and ${count === 1 ? 'one service has' : `${count} services have`} rolled back`
-  return { Kind: reverts.length > 0 ? 'rollback' : 'update', Level: 'warning', Text: [result, ...release.notes].join('; ') }
+  return {
+    Kind: reverts.length > 0 ? 'rollback' : 'update',
+    Level: 'warning',
+    Text: [result, ...release.notes].join('; '),
+  }
 }
 
 /** Viewers read the history, and the release's own error may quote a spec. */

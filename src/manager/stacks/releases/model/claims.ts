@@ -12,7 +12,8 @@ import { sharesPort, withContainer } from './specs.ts'
 export function withoutClaimsOf(spec: ServiceSpec, owners: readonly ServiceSpec[]): ServiceSpec {
   const { endpoint } = spec
   const ports = (endpoint?.ports ?? []).filter(
-    (port) => !owners.some((owner) => sharesPort(owner, { ...spec, endpoint: endpoint && { ...endpoint, ports: [port] } })),
+    (port) =>
+      !owners.some((owner) => sharesPort(owner, { ...spec, endpoint: endpoint && { ...endpoint, ports: [port] } })),
   )
   const reduced = { ...spec, endpoint: endpoint && { ...endpoint, ports } }
   return owners.some((owner) => competeForRequests(spec, owner)) ? withoutRoutes(reduced) : reduced

@@ -157,7 +157,9 @@ function toFinalSteps(written: readonly Outcome[], order: ServiceOrder, hadRoute
 
 /** Returns the entry of a service that the file no longer has. */
 function toDroppedEntry(view: ReadView, service: Service, isPruned: boolean): ReleaseService {
-  const specs = isPruned ? { before: service.spec, ...readEarlierState(service) } : { spec: service.spec, isLeftover: true }
+  const specs = isPruned
+    ? { before: service.spec, ...readEarlierState(service) }
+    : { spec: service.spec, isLeftover: true }
   return ReleaseService.create({ name: nameOf(service), hasOrder: true, ...readTraits(view, service), ...specs })
 }
 

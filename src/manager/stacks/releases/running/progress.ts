@@ -60,7 +60,8 @@ export function findCrash(view: ReadView, release: Release, step: ReleaseStep): 
     const error = findTaskError(crashed?.status)
     if (crashed === undefined || error === undefined) continue
     const awaitsRestart = shouldRun(task) && task.status?.process?.phase === ProcessPhase.DOWN
-    const isOfStep = createdAtMs(task) >= step.startedAtMs || (shouldRun(task) && changedAtMs(crashed) >= step.startedAtMs)
+    const isOfStep =
+      createdAtMs(task) >= step.startedAtMs || (shouldRun(task) && changedAtMs(crashed) >= step.startedAtMs)
     if (isOfStep || awaitsRestart) return { TaskID: task.id, Error: formatTaskError(toPublicError(error)) }
   }
   return undefined
