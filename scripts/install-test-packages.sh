@@ -19,7 +19,8 @@ declare -A packages=(
 # Additional packages for `npm run test:vagrant`.
 [ "${1:-}" != vagrant ] || packages+=(
   [vagrant]=vagrant [libvirtd]=libvirt-daemon-system [virsh]=libvirt-clients [dnsmasq]=dnsmasq-base [iptables]=iptables
-  [qemu-system-x86_64]=qemu-system-x86 [qemu-img]=qemu-utils [debootstrap]=debootstrap [ssh]=openssh-client
+  [qemu-system-x86_64]=qemu-system-x86 [qemu-img]=qemu-utils [ssh]=openssh-client
+  [mmdebstrap]=mmdebstrap [newuidmap]=uidmap [fakeroot]=fakeroot [sfdisk]=fdisk [mformat]=mtools
 )
 # Additional packages for `npm run test:systems`, `npm run release` and test/long.
 [[ ! ${1:-} =~ ^(systems|long)$ ]] || packages+=([debootstrap]=debootstrap [apt-ftparchive]=apt-utils [gpg-agent]=gnupg [dumb-init]=dumb-init [catatonit]=catatonit)

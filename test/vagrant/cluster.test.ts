@@ -3,14 +3,17 @@
  * Also tests failures of such machines. A test's name begins with the steps of scripts/test-vagrant.sh that run it.
  */
 import assert from 'node:assert/strict'
-import { mkdtempSync, readFileSync, readdirSync, rmSync } from 'node:fs'
+import { once } from 'node:events'
+import { mkdirSync, mkdtempSync, readFileSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
+import { createServer } from 'node:http'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { after, before, test } from 'node:test'
+import { after, test } from 'node:test'
 import { setTimeout as delay } from 'node:timers/promises'
 import type { MaintenanceStatus } from '../../src/shared/api-types/maintenance.ts'
 import type { CurrentUsage } from '../../src/shared/api-types/metrics.ts'
 import { ROOT, eventually, runCommand } from '../kit/cluster.ts'
+import { startArchiveProxy } from './archive.ts'
 import { Machines, TIMEOUT_MS } from './machines.ts'
 import { commandsOf } from '../kit/page.ts'
 import { changePackage } from '../kit/test-release.ts'
@@ -19,7 +22,9 @@ const PAGE = commandsOf(join(ROOT, 'docs/guides/vagrant.md'))
 const directory = process.env['ESSAIM_TEST_DIRECTORY']!
 const machines = new Machines(directory, {
   VAGRANT_DEFAULT_PROVIDER: 'libvirt',
-  ESSAIM_BOX: 'essaim-test',
+  // The first `vagrant up` in a checkout builds the box.
+  http_proxy: `http://127.0.0.1:${await startArchiveProxy(directory)}`,
+  no_proxy: '192.168.56.11,192.168.56.101,192.168.56.102',
   ESSAIM_MEMORY: process.env['ESSAIM_MEMORY'] ?? '640',
 })
 const MAINTENANCE_TIMEOUT_MS = 50 * 60_000
@@ -51,9 +56,8 @@ async function section(heading: string, expected: readonly (RegExp | undefined)[
   }
 }
 
-before(async () => {
-  await machines.shell(`vagrant box add --force --name essaim-test ${process.env['ESSAIM_TEST_BOX'] ?? ''}`)
-})
+const onEach = (script: string): Promise<string[]> => Promise.all(ALL.map((machine) => machines.run(machine, script)))
+
 after(() => machines.shell('vagrant destroy --force'))
 
 test('always: every section of the page is run', () => {
@@ -63,11 +67,33 @@ test('always: every section of the page is run', () => {
   )
 })
 
+test('guide: ESSAIM_BOX accepts a name, a file and a URL', async (context) => {
+  // This box stops Vagrant as soon as it is used, so that no machine has to boot.
+  const files = join(directory, 'other')
+  const file = join(files, 'other.box')
+  mkdirSync(files)
+  writeFileSync(join(files, 'metadata.json'), '{ "provider": "libvirt" }')
+  writeFileSync(join(files, 'Vagrantfile'), "raise 'this is the other box'")
+  await machines.shell(`tar -C ${files} -cf ${file} metadata.json Vagrantfile`)
+  const server = createServer((_, response) => response.end(readFileSync(file)))
+  await once(server.listen(8000, '127.0.0.1'), 'listening')
+  context.after(() => server.close())
+
+  const settings = `export VAGRANT_HOME=${files}/home VAGRANT_DOTFILE_PATH=${files}/state ESSAIM_PACKAGE=${file} http_proxy=`
+  await machines.shell(`${settings}; vagrant box add --name other/box ${file}`)
+  for (const box of ['other/box', file, 'http://127.0.0.1:8000/other.box'])
+    await assert.rejects(machines.shell(`${settings}; ESSAIM_BOX=${box} vagrant up manager1`), /this is the other box/)
+})
+
 test('always: one command makes a cluster', async () => {
+  assert.match(await machines.shell('vagrant box list'), /no installed boxes/)
   await section('Start the machines', [undefined, READY])
+  assert.match(await machines.shell('vagrant box list'), /^essaim-debian12-\w+ +\(libvirt, 0\b.*\n$/)
   await machines.connect()
   // An emulated manager may need a second to respond, which would count as a missed heartbeat.
   await machines.run('manager1', 'essaim swarm update --dispatcher-heartbeat 5s')
+  for (const file of ['/etc/machine-id', '/etc/ssh/ssh_host_ed25519_key.pub'])
+    assert.equal(new Set(await onEach(`cut -d ' ' -f 1,2 ${file}`)).size, ALL.length, file)
   assert.equal(await machines.run('worker1', 'stat --file-system --format %T /sys/fs/cgroup'), 'cgroup2fs')
 })
 
@@ -296,8 +322,6 @@ async function upgrade(version: string, script: string): Promise<string> {
   await machines.upload('manager1', file, '/var/tmp/next.deb')
   return maintain('swarm upgrade --package /var/tmp/next.deb')
 }
-
-const onEach = (script: string): Promise<string[]> => Promise.all(ALL.map((machine) => machines.run(machine, script)))
 
 test('upgrade, reboot, broken-upgrade: a service with two replicas is deployed', () =>
   withLogs(async () => {

@@ -6,7 +6,7 @@ import { ROOT, eventually, runCommand, type CommandResult } from '../kit/cluster
 
 /** Emulated machines are about 20 times slower than real ones. */
 export const TIMEOUT_MS = 600_000
-const COMMAND_TIMEOUT_MS = 1_800_000
+export const COMMAND_TIMEOUT_MS = 3_600_000
 
 export class Machines {
   readonly #directory: string
