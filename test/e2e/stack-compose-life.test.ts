@@ -43,6 +43,8 @@ test('a setup has finished when it exits with 0, even before the check of its im
   assert.match(await sh.run(deploy), /Started seed_setup/)
   await eventually('the second run', async () => /seeded.*seeded/s.test(await sh.run('docker service logs seed_setup')))
   await eventually('its end', async () => (await listStates('seed_setup')) === 'Complete')
+  assert.match(await sh.run('essaim compose -p seed -f seed.yaml up -d --no-recreate'), /Started seed_setup/)
+  await eventually('its next end', async () => (await listStates('seed_setup')) === 'Complete')
   assert.equal(await sh.run('essaim stack history --format {{.Number}} seed'), '1')
   assert.doesNotMatch((await sh.try('essaim status')).stdout, /seed_setup/)
   assert.match(await sh.run('essaim stack services seed'), /seed_setup .* 0\/0 \(completed\)/)

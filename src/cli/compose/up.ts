@@ -9,7 +9,7 @@ import { CONFIRM, SKIP_CHECK, STORE_VARIABLES, UNTRACKED } from '../stack/option
 import { deployProject, IMAGE_OPTIONS } from '../stack/release-commands.ts'
 import { NO_DEPS, runStackAction, TIMEOUT } from '../stack/stops.ts'
 import { findServices, loadProject, openProject, toServiceName, type OpenedProject } from './project.ts'
-import { isJob, listServices, readStates } from './replicas.ts'
+import { isJob, listReplicas, listServices, readStates } from './replicas.ts'
 import { checkUpFlags, PULL_POLICIES, withScales, withUpFlags } from './up-scope.ts'
 import { attach, awaitReady } from './up-watch.ts'
 
@@ -181,10 +181,30 @@ async function startStopped(
   const selection = { services: names, withDependencies: options['deps'] !== false }
   const selected = listSelected(enableServices(file, names), project.stack, selection)
   const jobs = project.services.filter(isJob).map(({ Spec }) => Spec.Name)
-  const stopped = (await readStates(cli, project.stack)).filter(({ State, IsDown }) => State === 'stopped' && !IsDown)
+  const states = await readStates(cli, project.stack)
+  const stopped = states.filter(({ State, IsDown }) => State === 'stopped' && !IsDown)
   const Services = stopped.map(({ Name }) => Name).filter((name) => selected.has(name) && !jobs.includes(name))
   if (Services.length > 0)
     await runStackAction(cli, project.stack, 'start', { Services, NoDeps: options['deps'] === false })
+  const unstopped = states.filter(
+    ({ Name, State }) => selected.has(Name) && State !== 'stopped' && !jobs.includes(Name),
+  )
+  await startEnded(
+    cli,
+    project,
+    unstopped.map(({ Name }) => Name),
+  )
+}
+
+/** Starts the ended replicas of these services. It names none, because that would consent to repeat an old setup. */
+async function startEnded(cli: Cli, { stack, services }: OpenedProject, candidates: readonly string[]): Promise<void> {
+  const replicas = await listReplicas(
+    cli,
+    services.filter(({ Spec }) => candidates.includes(Spec.Name)),
+  )
+  const ended = replicas.filter(({ state }) => state === 'exited').map(({ service }) => service.Spec.Name)
+  const Exclude = services.map(({ Spec }) => Spec.Name).filter((name) => !ended.includes(name))
+  if (ended.length > 0) await runStackAction(cli, stack, 'start', { Exclude })
 }
 
 async function noteDownServices(cli: Cli, stack: string): Promise<void> {
