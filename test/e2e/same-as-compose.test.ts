@@ -13,6 +13,7 @@ import { composeIsMissing } from '../kit/docker-compose.ts'
 import { INTENDED } from '../kit/compose-histories/differences.ts'
 import { generateRound } from '../kit/compose-histories/generate.ts'
 import { PREFIX, REGISTRY } from '../kit/compose-histories/internet.ts'
+import { withMishaps } from '../kit/compose-histories/mishaps.ts'
 import { runRound } from '../kit/compose-histories/round.ts'
 
 /** The default has a crash, failed checks, a reboot, a drain, and a fresh clone of each project, but no slow start. */
@@ -34,7 +35,7 @@ for (let seed = FIRST_SEED; seed < FIRST_SEED + ROUNDS; seed++)
     async (t) => {
       const flags = ['--insecure-registry', REGISTRY]
       await using cluster = await TestCluster.start({ name: 'e2comp', prefix: PREFIX, hosts: ['m1', 'w1'], flags })
-      const { failures, intended } = await runRound(cluster, generateRound(seed, HISTORIES))
+      const { failures, intended } = await runRound(cluster, withMishaps(generateRound(seed, HISTORIES), seed))
       t.diagnostic(`intended differences: ${[...intended].join('; ')}`)
       assert.ok(failures.length === 0, failures.join('\n\n'))
     },

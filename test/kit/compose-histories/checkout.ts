@@ -15,6 +15,7 @@ import {
 } from './generate.ts'
 import { UNTRACKED_FILE } from './generate.ts'
 import { REGISTRY, REPOSITORY, toRunUrl, type ImageSettings } from './internet.ts'
+import { BROKEN_SERVICE } from './mishaps.ts'
 
 /** The entries of `volumes` for each kind of storage. */
 const MOUNTS: Readonly<Record<Storage, (path: string, server: string, project: string) => readonly string[]>> = {
@@ -69,8 +70,8 @@ export class Checkout {
     return `${this.#side}-${this.#project.name}-${service}`
   }
 
-  async create(): Promise<void> {
-    this.#write('compose.yaml', stringify(this.#toComposeFile()))
+  async create(isBroken: boolean): Promise<void> {
+    this.#write('compose.yaml', stringify(this.#toComposeFile(isBroken)))
     this.#write('.gitignore', `.env\n*.env\n/data\n/nest\n/uploads\n${UNTRACKED_FILE}\n`)
     for (const server of this.#project.servers) {
       const dockerfile = `FROM ${toImage(this.#project, server.name)}\nCOPY code /code\n`
@@ -88,7 +89,8 @@ export class Checkout {
     if (what === 'variable') this.#changeVariable()
     if (what === 'code') this.#changeCode()
     if (what === 'project files') this.#changeProjectFiles()
-    if (what === 'code' || what === 'project files') await this.#git(COMMIT)
+    if (what === 'repair') this.#write('compose.yaml', stringify(this.#toComposeFile(false)))
+    if (what === 'code' || what === 'project files' || what === 'repair') await this.#git(COMMIT)
     if (what === 'untracked files') this.#changeUntrackedFiles()
     if (what === 'git rm --cached')
       await this.#git(`git rm --cached --ignore-unmatch config/*/settings && echo settings >>.gitignore && ${COMMIT}`)
@@ -145,11 +147,12 @@ export class Checkout {
     assert.equal(status, 0, stderr)
   }
 
-  #toComposeFile(): object {
+  #toComposeFile(isBroken: boolean): object {
     const { servers, oneShots } = this.#project
     const services = [
       ...servers.map((server) => [server.name, this.#toServer(server)] as const),
       ...oneShots.map((name) => [name, this.#toOneShot(name)] as const),
+      ...(isBroken ? [[BROKEN_SERVICE, this.#toBrokenService()] as const] : []),
     ]
     const volumes = servers.flatMap(({ name, storage }) => [
       ...(storage.includes('named volume') ? [`${name}-data`] : []),
@@ -187,6 +190,12 @@ export class Checkout {
       healthcheck: health === 'none' ? undefined : healthcheck,
       volumes: server.storage.flatMap((each) => MOUNTS[each](STORAGE_PATHS[each], name, project.name)),
     }
+  }
+
+  #toBrokenService(): object {
+    const image = toImage(this.#project, BROKEN_SERVICE)
+    const servers = this.#project.servers.map(({ name }) => name)
+    return { image, command: ['sh', '-c', 'exit 1'], restart: 'no', depends_on: servers }
   }
 
   #toOneShot(name: OneShot): object {

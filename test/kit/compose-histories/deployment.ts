@@ -6,6 +6,7 @@ import { Checkout, listPaths } from './checkout.ts'
 import { hasData, LAYER_PATH, WORKER, type Project, type Server, type Step } from './generate.ts'
 import type { StopStep, WorkerExit } from './generate.ts'
 import type { Internet } from './internet.ts'
+import type { Mishap } from './mishaps.ts'
 import type { Side } from './sides.ts'
 
 /**
@@ -52,13 +53,14 @@ export class Deployment {
     this.#questions = []
     switch (step.kind) {
       case 'first deployment':
-        await this.#checkout.create()
-        return this.#deploy()
+        await this.#checkout.create(step.fails === true)
+        return this.#deploy(directory, step)
       case 'edit':
         await this.#checkout.edit(step.what)
         // With Compose, production is a checkout, into which the colleague's commits are pulled.
         return this.#deploy(
           step.isFromFreshClone && this.#side.name === 'essaim' ? await this.#checkout.clone(step.what) : directory,
+          step,
         )
       case 'redeployment':
         await this.#side.remove(project, directory)
@@ -106,8 +108,10 @@ export class Deployment {
     return view
   }
 
-  async #deploy(directory = this.#checkout.directory): Promise<void> {
-    this.#questions = await this.#side.deploy(this.#project, directory)
+  async #deploy(directory = this.#checkout.directory, { fails, killedAt }: Mishap = {}): Promise<void> {
+    const earlier = killedAt === undefined ? [] : await this.#side.killUp(this.#project, directory, killedAt)
+    const questions = await this.#side.deploy(this.#project, directory, fails)
+    this.#questions = [...new Set([...earlier, ...questions])]
   }
 
   async #stopAndStart(step: StopStep): Promise<void> {

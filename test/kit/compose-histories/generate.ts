@@ -1,6 +1,7 @@
 /** Generates Compose projects, and what their users and machines do to them. The seed determines everything. */
 import { UNTRACKED_CHOICES, type UntrackedChoice } from '../../../src/shared/api-types/seeds.ts'
 import { seededRandom, type Random } from '../../../src/shared/base/random.ts'
+import type { Mishap } from './mishaps.ts'
 
 /** The kinds of storage that a server can have, each with its path in the container. */
 export const STORAGE_PATHS = {
@@ -73,7 +74,8 @@ export const EDITS = [
   'git rm --cached',
   'tag',
 ] as const
-export type Edit = (typeof EDITS)[number]
+/** `repair` follows a first deployment that has failed. */
+export type Edit = (typeof EDITS)[number] | 'repair'
 
 /** The user stops or restarts the whole project or the container of its first server, and then brings it back. */
 export type StopStep =
@@ -99,9 +101,10 @@ export interface WorkerExit {
 export const WORKER = 'worker'
 
 export type ProjectStep =
-  | { readonly kind: 'first deployment' | 'redeployment' }
+  | ({ readonly kind: 'first deployment' } & Mishap)
+  | { readonly kind: 'redeployment' }
   /** With `isFromFreshClone`, a colleague deploys the edit, who has none of the untracked files. */
-  | { readonly kind: 'edit'; readonly what: Edit; readonly isFromFreshClone: boolean }
+  | ({ readonly kind: 'edit'; readonly what: Edit; readonly isFromFreshClone: boolean } & Mishap)
   | StopStep
   | WorkerExit
   | { readonly kind: 'crash' | 'clean exit' | 'failed checks'; readonly server: string }

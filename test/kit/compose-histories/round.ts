@@ -6,6 +6,7 @@ import { Deployment } from './deployment.ts'
 import { compareViews, INTENDED, keepNew, type Difference } from './differences.ts'
 import type { Project, Round, Step } from './generate.ts'
 import { Internet, INTERNET_OCTET } from './internet.ts'
+import { BROKEN_SERVICE } from './mishaps.ts'
 import { ComposeSide, EssaimSide, type Side } from './sides.ts'
 
 export interface Outcome {
@@ -76,7 +77,9 @@ class History {
     const carryOutAndLook = (deployment: Deployment) => deployment.carryOut(step).then(() => deployment.look())
     const [compose, essaim] = await Promise.all([carryOutAndLook(this.#compose), carryOutAndLook(this.#essaim)])
     const before = this.#differences
-    this.#differences = compareViews(compose, essaim)
+    // On either side, a one-shot service runs twice only if it had ended when the client was killed.
+    const isComparable = ({ fact }: Difference): boolean => fact !== 'runs' || !('killedAt' in step)
+    this.#differences = compareViews(compose, essaim).filter(isComparable)
     const hasReplacedTasks = Object.values(essaim).some(({ restarted }) => restarted === 'true')
     return keepNew(this.#differences, before).flatMap((difference) => {
       const { service } = difference
@@ -98,7 +101,7 @@ class History {
     const version = this.#steps.length
     for (const server of project.servers)
       this.#internet.push(toImage(project, server.name), toImageSettings(server, version))
-    for (const name of version === 1 ? project.oneShots : [])
+    for (const name of version === 1 ? [...project.oneShots, BROKEN_SERVICE] : [])
       this.#internet.push(toImage(project, name), { version, user: '', volumes: [] })
   }
 }

@@ -10,6 +10,7 @@ import { startDockerd } from '../docker-hosts.ts'
 import { essaim } from '../volumes.ts'
 import type { Project, StopStep } from './generate.ts'
 import { REGISTRY } from './internet.ts'
+import { BROKEN_SERVICE, type KillMoment } from './mishaps.ts'
 
 type Verb = StopStep['kind'] | 'start'
 
@@ -21,9 +22,12 @@ export interface Side {
   readonly address: string
   /**
    * Deploys a project's directory, and waits for its one-shot services.
+   * @param fails the project has a broken service. Essaim must report that, although Compose does not
    * @returns the questions that it has answered: `--untracked`, or the text of any other
    */
-  deploy(project: Project, directory: string): Promise<readonly string[]>
+  deploy(project: Project, directory: string, fails?: boolean): Promise<readonly string[]>
+  /** Runs `up`, and kills it while it works. Returns the questions, as `deploy` does. */
+  killUp(project: Project, directory: string, moment: KillMoment): Promise<readonly string[]>
   remove(project: Project, directory: string): Promise<void>
   /** Runs a command on the whole project, or on the container of its first server. */
   command(project: Project, directory: string, verb: Verb, target: StopStep['target']): Promise<void>
@@ -43,6 +47,15 @@ const DEPLOYMENT_TIMEOUT_MS = 400_000
 
 function runIn(directory: string, command: readonly string[], env: NodeJS.ProcessEnv): Promise<CommandResult> {
   return runCommand('env', ['--chdir', directory, ...command], { env, timeoutMs: DEPLOYMENT_TIMEOUT_MS })
+}
+
+/** Wraps a command, so that it gets SIGKILL when it prints `text`. The status is then 0, and otherwise its own. */
+function killAt(text: string, command: readonly string[]): readonly string[] {
+  const script = `log=$(mktemp); trap 'cat $log >&2; rm $log' EXIT
+    "$@" </dev/null >>$log 2>&1 &
+    until grep -q "$0" $log; do kill -0 $! 2>/dev/null || { wait $!; exit; }; sleep 0.1; done
+    kill -9 $! 2>/dev/null; exit 0`
+  return ['bash', '-c', script, text, ...command]
 }
 
 function assertSuccess({ status, stdout, stderr }: CommandResult): void {
@@ -80,8 +93,14 @@ export class ComposeSide implements Side {
   }
 
   async deploy(project: Project, directory: string): Promise<readonly string[]> {
-    await this.#compose(directory, 'up', '--detach', '--build')
+    await this.#compose(directory, 'up', '--detach', '--build', '--remove-orphans')
     for (const name of project.oneShots) await this.#call(`${project.name}-${name}-1`, 'wait')
+    return []
+  }
+
+  /** Compose has no watch. It prints this text between the creation of the containers and their start. */
+  async killUp(_project: Project, directory: string): Promise<readonly string[]> {
+    assertSuccess(await runIn(directory, killAt('Attaching to', [COMPOSE, 'up', '--build']), this.#environment))
     return []
   }
 
@@ -124,9 +143,12 @@ export class ComposeSide implements Side {
     assert.ok(status < 300, JSON.stringify(body))
   }
 
+  get #environment(): NodeJS.ProcessEnv {
+    return { HOME: this.home, DOCKER_HOST: `unix://${this.#engine.socket}` }
+  }
+
   async #compose(directory: string, ...args: readonly string[]): Promise<void> {
-    const env = { HOME: this.home, DOCKER_HOST: `unix://${this.#engine.socket}` }
-    assertSuccess(await runIn(directory, [COMPOSE, ...args], env))
+    assertSuccess(await runIn(directory, [COMPOSE, ...args], this.#environment))
   }
 }
 
@@ -157,18 +179,33 @@ export class EssaimSide implements Side {
     await this.#manager.docker('swarm', 'init', '--advertise-addr', this.address)
   }
 
-  async deploy(project: Project, directory: string): Promise<readonly string[]> {
+  async deploy(project: Project, directory: string, fails = false): Promise<readonly string[]> {
+    const command = [ESSAIM, 'stack', 'deploy', '--prune', project.name]
+    const { result, questions } = await this.#runAndAnswer(project, directory, command)
+    if (fails) assert.match(result.stderr, new RegExp(`Release 1 of \\w+ has failed: .*_${BROKEN_SERVICE}`))
+    else assertSuccess(result)
+    for (const name of project.oneShots) await this.waitForExit(project, name)
+    return questions
+  }
+
+  async killUp(project: Project, directory: string, moment: KillMoment): Promise<readonly string[]> {
+    const text = moment === 'start' ? '^Release [0-9]* of' : '^Watch the new tasks'
+    const command = killAt(text, [ESSAIM, 'compose', 'up', '--detach'])
+    const { result, questions } = await this.#runAndAnswer(project, directory, command)
+    assertSuccess(result)
+    return questions
+  }
+
+  /** Repeats a command with the flags that its refusals offer. */
+  async #runAndAnswer(project: Project, directory: string, words: readonly string[]) {
     const env = { HOME: this.home, DOCKER_HOST: `unix://${this.#manager.socket}` }
-    const command = [ESSAIM, 'stack', 'deploy', project.name]
+    const command = [...words]
     const questions: string[] = []
     for (;;) {
       const result = await runIn(directory, command, env)
-      const answer = result.status === 0 ? undefined : findAnswer(project, result.stderr)
-      if (answer === undefined || command.join(' ').includes(answer.join(' '))) {
-        assertSuccess(result)
-        for (const name of project.oneShots) await this.waitForExit(project, name)
-        return questions
-      }
+      const isRefused = result.status !== 0 && !result.stdout.includes('Release ')
+      const answer = isRefused ? findAnswer(project, result.stderr) : undefined
+      if (answer === undefined || command.join(' ').includes(answer.join(' '))) return { result, questions }
       questions.push(answer[0] === '--untracked' ? answer[0] : result.stderr)
       command.push(...answer)
     }
