@@ -95,7 +95,11 @@ if (givenBox === undefined)
     const dockerd = spawn('dockerd', ['--host', env.DOCKER_HOST, '--data-root', join(directory, 'docker')], {
       stdio: 'ignore',
     })
-    context.after(() => Promise.all([dockerd.kill(), once(dockerd, 'exit')]))
+    const exit = once(dockerd, 'exit')
+    context.after(async () => {
+      dockerd.kill()
+      await exit
+    })
     await eventually('dockerd', async () => (await shell('docker version', env)).status === 0, TIMEOUT_MS)
     // No registry is reachable, so Debian's base image is made here.
     const base = `http_proxy=http://127.0.0.1:${port} mmdebstrap --variant=minbase bookworm`
