@@ -169,6 +169,15 @@ describe('essaim compose', { skip: composeIsMissing }, () => {
     assert.match(added.stderr, /essaim compose cp[^]*app\.ini/)
   })
 
+  test('exec and kill warn about local edits too, and keep their output and exit status', async () => {
+    await withEssaim('rm -r generated')
+    const checked = await withEssaim(`compose exec db sh -c 'cat /etc/db.conf; exit 3'`)
+    assert.deepEqual([checked.status, checked.stdout], [3, 'first'])
+    assert.match(checked.stderr, /local files differ.*\n {2}shop_db: /)
+    assert.match((await withEssaim('compose kill -s CONT db')).stderr, /Sent CONT[^]*local files differ/)
+    assert.equal((await withEssaim('compose exec web true; compose exec console true')).stderr, '')
+  })
+
   test('a second checkout is told the name of its stack, and is the same project under that name', async () => {
     const refused = await withEssaim('cp -r . ../second; cd ../second; compose up -d')
     assert.equal(refused.status, 1)
@@ -194,15 +203,13 @@ describe('essaim compose', { skip: composeIsMissing }, () => {
       assert.equal((await withEssaim(`compose ${command}`, 'guest')).status, 1, command)
   })
 
-  test('a stack that has recorded no project is recognised by its services and images', async () => {
+  test('the names and images of its services do not make a stack the local project, or another one', async () => {
     const toFile = (name: string, image: string): string => JSON.stringify({ name, services: { forum: { image } } })
     users.write('stock.yaml', JSON.stringify({ version: '3.8', services: { forum: { image: 'base:1' } } }))
     await users.run('local', 'docker stack deploy --resolve-image never -c stock.yaml stock')
     const run = (file: string, command: string) => withEssaim(`echo '${file}' | compose -f - ${command}`, 'local')
-    assert.match((await run(toFile('clone', 'base:2'), 'ps')).stderr, /already runs as the stack stock/)
-    assert.equal((await run(toFile('clone', 'other'), 'ps')).status, 0)
-    assert.match((await run(toFile('stock', 'other'), 'kill')).stderr, /belong to another project/)
-    assert.match((await run(toFile('stock', 'base:2'), 'kill')).stderr, /Stopped stock_forum/)
+    assert.equal((await run(toFile('clone', 'base:1'), 'ps')).status, 0)
+    assert.match((await run(toFile('stock', 'other'), 'kill')).stderr, /Stopped stock_forum/)
   })
 
   test('restart notices edits of code, secrets and tracked files, and logs follows their release', async () => {

@@ -2,6 +2,8 @@
 import { conflict } from '../../shared/base/errors.ts'
 import type { CommandSpec } from '../command.ts'
 import { execCommand } from '../container/exec.ts'
+import { toLines } from '../output/releases.ts'
+import { describeUnappliedChanges } from './local-changes.ts'
 import { findServices, openProject } from './project.ts'
 import { INDEX, listReplicas, selectIndex } from './replicas.ts'
 
@@ -37,6 +39,12 @@ export const exec: CommandSpec = {
     const isAtTerminal = cli.stdin.isTTY && cli.stdout.isTTY
     const tty = isAtTerminal && options['tty'] === true && options['TTY'] === true
     const execOptions = { detach, env, interactive, privileged, tty, user, workdir }
-    return execCommand.run(cli, [replica.task.ID, ...command], execOptions)
+    // The command need not wait for the comparison, and the warning must not scroll away with its output.
+    const [status, warnings] = await Promise.all([
+      execCommand.run(cli, [replica.task.ID, ...command], execOptions),
+      describeUnappliedChanges(cli, project, [service], { remindsOfCopies: false }),
+    ])
+    cli.stderr.write(toLines(warnings))
+    return status
   },
 }

@@ -1,13 +1,14 @@
 /**
  * Notices that a project's name leads to the wrong stack. The name usually comes from a directory, so two checkouts of
  * one project can have different names, and two projects can have the same.
+ *
+ * Only the project that a release has recorded counts. Stacks from git, from a migration or from Docker's client have
+ * none, so they are never taken for the local project or for another one.
  */
 import { EssaimError, failedPrecondition } from '../../shared/base/errors.ts'
-import { IMAGE_LABEL, stackOf } from '../../shared/base/stack-labels.ts'
-import type { ComposeFile } from '../../shared/compose/load.ts'
+import { stackOf } from '../../shared/base/stack-labels.ts'
 import { selectEnabled } from '../../shared/compose/profiles.ts'
-import { isOtherProject, SAME_PROJECT_SHARE } from '../../shared/releases/projects.ts'
-import { canonical, repositoryOf } from '../../shared/syntax/image-reference.ts'
+import { isOtherProject, isSameProject, SAME_PROJECT_SHARE } from '../../shared/releases/projects.ts'
 import type { Cli } from '../command.ts'
 import { confirmed } from '../confirm.ts'
 import { toTerminalLine } from '../output/terminal-text.ts'
@@ -34,7 +35,7 @@ export async function requireNoOtherName(cli: Cli, source: ProjectSource, name: 
     // Steps of `pre_start` are jobs that the file does not name.
     const services = (byStack.get(stack) ?? []).filter((service) => !isJob(service))
     const inFile = services.filter((service) => keys.includes(toServiceKey(service)))
-    if (!isMost(inFile.length, services.length) || !(await runsProject(cli, source, { stack, services }))) continue
+    if (!isMost(inFile.length, services.length) || !(await runsProject(cli, source, stack))) continue
     const lines = [
       `there is no stack ${name}, but this project already runs as the stack ${stack}.`,
       `To use that stack, add "-p ${stack}" after "compose", or write "name: ${stack}" in the Compose file.`,
@@ -45,14 +46,14 @@ export async function requireNoOtherName(cli: Cli, source: ProjectSource, name: 
 }
 
 /** It is not enough that one contains the other, because many projects have the same database. */
-async function runsProject(cli: Cli, source: ProjectSource, { stack, services }: DeployedStack): Promise<boolean> {
+async function runsProject(cli: Cli, source: ProjectSource, stack: string): Promise<boolean> {
   try {
     const { file, specs } = await loadForStack(cli, source, stack)
-    if (specs.Project && isOtherProject(specs.Project, describeProject(file))) return false
+    if (specs.Project === undefined || !isSameProject(specs.Project, describeProject(file))) return false
     const deployed = new Set(specs.Specs.map(({ Name }) => Name))
     const enabled = [...selectEnabled(file.project, file.environment).keys()]
     const enabledAndDeployed = enabled.filter((key) => deployed.has(`${stack}_${key}`))
-    return isMost(countMatches(file, services), services.length) && isMost(enabledAndDeployed.length, enabled.length)
+    return isMost(enabledAndDeployed.length, enabled.length)
   } catch (error) {
     // This user cannot deploy these files to that stack, so it is no alternative.
     if (error instanceof EssaimError && ['invalid-argument', 'permission-denied'].includes(error.class)) return false
@@ -71,11 +72,7 @@ export async function confirmOtherProject(
 ): Promise<void> {
   if (!hasComposeFile(source)) return
   const { file, specs } = await loadForStack(cli, source, stack)
-  // Stacks from git, from a migration or from Docker's client have recorded no project.
-  const isOther = specs.Project
-    ? isOtherProject(specs.Project, describeProject(file))
-    : !isMost(countMatches(file, services), Math.min(services.length, file.project.services.size))
-  if (!isOther) return
+  if (specs.Project === undefined || !isOtherProject(specs.Project, describeProject(file))) return
 
   const names = services.map(toServiceKey).sort().join(', ')
   cli.stderr.write(`The stack ${stack} seems to belong to another project. Its services are: ${names}\n`)
@@ -85,15 +82,3 @@ export async function confirmOtherProject(
 }
 
 const isMost = (count: number, total: number): boolean => count > 0 && count >= total * SAME_PROJECT_SHARE
-
-/** Counts the services that the file has with the same name, and with a build or any version of the same image. */
-function countMatches({ project }: ComposeFile, services: readonly ServiceObject[]): number {
-  const toRepository = (image = ''): string => canonical(repositoryOf(image))
-  const matches = services.filter((service) => {
-    const local = project.services.get(toServiceKey(service))
-    if (local === undefined) return false
-    const image = service.Spec.Labels?.[IMAGE_LABEL] ?? service.Spec.TaskTemplate.ContainerSpec?.Image
-    return local.build !== undefined || toRepository(local.image) === toRepository(image)
-  })
-  return matches.length
-}

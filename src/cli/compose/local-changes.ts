@@ -1,4 +1,7 @@
-/** In Compose, a restart shows a container the edits of its mounted files. In a cluster, only a release sends them. */
+/**
+ * In Compose, a container sees the edits of its mounted files, so users restart it, signal it, or check the files with
+ * `exec`. In a cluster, only a release sends them.
+ */
 import { Writable } from 'node:stream'
 import type { ReleaseChange, ReleaseRequest } from '../../shared/api-types/releases.ts'
 import { messageOf } from '../../shared/base/errors.ts'
@@ -11,21 +14,24 @@ import type { OpenedProject } from './project.ts'
 /**
  * Returns warnings if the local files of services differ from the deployed ones, or cannot be compared with them.
  * @param services as the Compose file names them. Without any, all services are compared
+ * @param remindsOfCopies also names the directories whose untracked files cannot be compared
  */
 export async function describeUnappliedChanges(
   cli: Cli,
   project: OpenedProject,
   services: readonly string[],
+  { remindsOfCopies = true } = {},
 ): Promise<readonly string[]> {
   try {
     if (!hasComposeFile(project.source)) return []
     const body = await readRequest(cli, project, services)
     const params = stackParams(project.stack)
     const { Changes } = await cli.client().call('POST /stacks/{name}/plan', { params, body, signal: cli.signal })
-    return [...describeDifferences(Changes), ...describeUnsentDirectories(project.stack, body)]
+    const reminders = remindsOfCopies ? describeUnsentDirectories(project.stack, body) : []
+    return [...describeDifferences(Changes), ...reminders]
   } catch (error) {
     return [
-      'WARNING: your local files may differ from the deployed ones, and a restart does not send them.',
+      'WARNING: your local files may differ from the deployed ones, and this command does not send them.',
       'To change a file in a volume, use "essaim compose cp". For other changes, use "up -d", which would now report:',
       ...messageOf(error)
         .split('\n')
@@ -55,7 +61,7 @@ function describeDifferences(changes: readonly ReleaseChange[]): readonly string
   })
   if (differences.length === 0) return []
   const warning =
-    'WARNING: your local files differ from the deployed ones. A restart does not apply them, but "up -d" does:'
+    'WARNING: your local files differ from the deployed ones. The containers get yours only with "up -d":'
   return [warning, ...differences]
 }
 

@@ -48,15 +48,14 @@ export const restart: CommandSpec = {
   options: [NO_DEPS, TIMEOUT],
   async run(cli, Services, options) {
     const project = await openProject(cli, options, 'interrupt')
-    const warn = async () => cli.stderr.write(toLines(await describeUnappliedChanges(cli, project, Services)))
     try {
       await runAction(cli, project, 'restart', { Services, NoDeps: options['deps'] === false, ...readTimeout(options) })
     } catch (error) {
       // A service may fail precisely because it lacks the user's fix.
-      if (hasCode(error, 'action-incomplete')) await warn()
+      if (hasCode(error, 'action-incomplete')) await warnOfLocalChanges(cli, project, Services)
       throw error
     }
-    await warn()
+    await warnOfLocalChanges(cli, project, Services)
     return 0
   },
 }
@@ -78,12 +77,15 @@ export const kill: CommandSpec = {
     const running = replicas.filter(({ state }) => state === 'running')
     if (!/^((SIG)?KILL|9)$/i.test(signal)) {
       if (running.length === 0) throw conflict('service-not-running', `no container runs that could get ${signal}`)
-      return (await sendSignal(cli, running, signal)) ? 0 : 1
+      const haveAll = await sendSignal(cli, running, signal)
+      await warnOfLocalChanges(cli, project, Services)
+      return haveAll ? 0 : 1
     }
     // The cluster would replace the other tasks, so they only get the stop. That also covers a failed signal.
     const supervised = running.filter(({ task }) => task.Status.Process !== undefined)
     await sendSignal(cli, supervised, signal)
     await runAction(cli, project, 'stop', { Services, Timeout: 0 })
+    await warnOfLocalChanges(cli, project, Services)
     return 0
   },
 }
@@ -96,6 +98,10 @@ export async function withFirstServices(cli: Cli, project: OpenedProject): Promi
   if (project.services.length > 0) return project
   await replaceRelease(cli, project.stack)
   return { ...project, services: await listServices(cli, project.stack) }
+}
+
+async function warnOfLocalChanges(cli: Cli, project: OpenedProject, services: readonly string[]): Promise<void> {
+  cli.stderr.write(toLines(await describeUnappliedChanges(cli, project, services)))
 }
 
 export const readTimeout = ({ timeout }: OptionValues): ActionOptions =>

@@ -23,3 +23,16 @@ export function isOtherProject(running: ProjectTraits, project: ProjectTraits): 
   if (running.Folder === project.Folder) return count >= MIN_MARKS && common.size <= count * SAME_DIRECTORY_SHARE
   return common.size < count * SAME_PROJECT_SHARE
 }
+
+/**
+ * Returns whether the marks show that the projects are the same. Equal services do not, because many unrelated projects
+ * consist of `web` and `db`. If the marks show nothing else, neither this function nor `isOtherProject` returns true.
+ */
+export function isSameProject(running: ProjectTraits, project: ProjectTraits): boolean {
+  const listDistinctive = ({ Marks }: ProjectTraits) => new Set(Marks.filter((mark) => !mark.startsWith('service ')))
+  const recorded = listDistinctive(running)
+  const local = listDistinctive(project)
+  const common = recorded.intersection(local).size
+  const isMostlyEqual = common > 0 && common >= Math.min(recorded.size, local.size) * SAME_PROJECT_SHARE
+  return isMostlyEqual && !isOtherProject(running, project)
+}
