@@ -1354,6 +1354,24 @@ paths:
                   - SpaceReclaimed
         default:
           $ref: "#/components/responses/Error"
+  /runs/{id}:
+    delete:
+      operationId: deleteRunsById
+      tags:
+        - runs
+      description: Removes a run that has ended or was stopped, with its container.
+      x-role: deployer
+      parameters:
+        - name: id
+          in: path
+          required: true
+          schema:
+            type: string
+      responses:
+        "204":
+          description: Success, without a body.
+        default:
+          $ref: "#/components/responses/Error"
   /runs/{id}/start:
     post:
       operationId: postRunsByIdStart
@@ -1372,13 +1390,38 @@ paths:
           description: Success, without a body.
         default:
           $ref: "#/components/responses/Error"
+  /runs/{id}/stop:
+    post:
+      operationId: postRunsByIdStop
+      tags:
+        - runs
+      description: Stops a run, which then counts as failed. `t` replaces the grace period, in seconds.
+      x-role: deployer
+      parameters:
+        - name: id
+          in: path
+          required: true
+          schema:
+            type: string
+        - name: t
+          in: query
+          schema:
+            type: integer
+            minimum: 0
+            maximum: 86400
+            format: int64
+      responses:
+        "204":
+          description: Success, without a body.
+        default:
+          $ref: "#/components/responses/Error"
   /runs/{id}/wait:
     post:
       operationId: postRunsByIdWait
       tags:
         - runs
-      description: Reports each change of a run, and its state every ten seconds. Closing the connection stops and removes the
-        run, unless that has started with `Detach`.
+      description: Reports each change of a run, and its state every ten seconds. Closing the connection removes a run that
+        has not started, or that uses earlier data. Any other run continues, and is listed for a day after its end.
       x-role: deployer
       parameters:
         - name: id
@@ -2069,7 +2112,8 @@ paths:
       operationId: postStacksByNameRuns
       tags:
         - stacks
-      description: Prepares a container with the settings of a service. It is removed after a minute, unless a client waits for it.
+      description: Prepares a container with the settings of a service. It is removed after a minute, unless a client waits
+        for it or starts it.
       x-role: deployer
       parameters:
         - name: name
@@ -7107,7 +7151,7 @@ components:
           description: Does not wait for the services that this one needs.
           type: boolean
         Detach:
-          description: Once started, the command needs no client. It has a log, which is kept for an hour after its end.
+          description: The command has a log instead of a client's streams.
           type: boolean
         AutoRemove:
           description: "With `Detach`: does not keep the command after its end."

@@ -86,7 +86,7 @@ import {
 } from "./objects.ts";
 import { ReleaseReply, ReleaseRequest, ReleaseSelector } from "./releases.ts";
 import { ForceTakeoverRequest, UpdateVolumeRequest } from "./replication.ts";
-import { CreateRunRequest, RunStatus } from "./runs.ts";
+import { CreateRunRequest, RunStatus, StopRunRequest } from "./runs.ts";
 import { ProblemList, ProblemsRequest, SecretValues } from "./status.ts";
 import { StackActionReply, StackActionRequest } from "./stops.ts";
 import { PullRequest, StackVersions } from "./tags.ts";
@@ -120,6 +120,8 @@ export interface RemoveRequest {
 /** Filters of the Engine API. An object must match every key, and one value of each key. Unknown keys are refused. */
 export interface ListRequest {
   readonly filters: { [key: string]: ListRequest_FilterValues };
+  /** Only for tasks: also list those of one-off commands. */
+  readonly withRuns?: boolean | undefined;
 }
 
 export interface ListRequest_FiltersEntry {
@@ -920,7 +922,7 @@ export const RemoveRequest = {
 };
 
 function createBaseListRequest(): ListRequest {
-  return { filters: {} };
+  return { filters: {}, withRuns: undefined };
 }
 
 export const ListRequest = {
@@ -928,6 +930,9 @@ export const ListRequest = {
     Object.entries(message.filters).forEach(([key, value]) => {
       ListRequest_FiltersEntry.encode({ key: key as any, value }, writer.uint32(10).fork()).ldelim();
     });
+    if (message.withRuns !== undefined) {
+      writer.uint32(4400).bool(message.withRuns);
+    }
     return writer;
   },
 
@@ -947,6 +952,13 @@ export const ListRequest = {
           if (entry1.value !== undefined) {
             message.filters[entry1.key] = entry1.value;
           }
+          continue;
+        case 550:
+          if (tag !== 4400) {
+            break;
+          }
+
+          message.withRuns = reader.bool();
           continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
@@ -971,6 +983,7 @@ export const ListRequest = {
       },
       {},
     );
+    message.withRuns = object.withRuns ?? undefined;
     return message;
   },
 };
@@ -6941,7 +6954,7 @@ export const ControlService = {
     responseSerialize: (value: RunStatus) => Buffer.from(RunStatus.encode(value).finish()),
     responseDeserialize: (value: Buffer) => RunStatus.decode(value),
   },
-  /** Responds when the status differs from the given one, or after some seconds. A run that nobody follows ends. */
+  /** Responds when the status differs from the given one, or after some seconds. */
   followRun: {
     path: "/essaim.v1.Control/FollowRun",
     requestStream: false,
@@ -6960,8 +6973,27 @@ export const ControlService = {
     responseSerialize: (value: Empty) => Buffer.from(Empty.encode(value).finish()),
     responseDeserialize: (value: Buffer) => Empty.decode(value),
   },
-  removeRun: {
-    path: "/essaim.v1.Control/RemoveRun",
+  /** Says that the client which has followed the run is gone. */
+  leaveRun: {
+    path: "/essaim.v1.Control/LeaveRun",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: GetRequest) => Buffer.from(GetRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => GetRequest.decode(value),
+    responseSerialize: (value: Empty) => Buffer.from(Empty.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => Empty.decode(value),
+  },
+  stopRun: {
+    path: "/essaim.v1.Control/StopRun",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: StopRunRequest) => Buffer.from(StopRunRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => StopRunRequest.decode(value),
+    responseSerialize: (value: Empty) => Buffer.from(Empty.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => Empty.decode(value),
+  },
+  deleteRun: {
+    path: "/essaim.v1.Control/DeleteRun",
     requestStream: false,
     responseStream: false,
     requestSerialize: (value: GetRequest) => Buffer.from(GetRequest.encode(value).finish()),
@@ -7668,10 +7700,13 @@ export interface ControlServer extends UntypedServiceImplementation {
   listTasks: handleUnaryCall<ListRequest, TaskList>;
   getTask: handleUnaryCall<GetRequest, Task>;
   createRun: handleUnaryCall<CreateRunRequest, RunStatus>;
-  /** Responds when the status differs from the given one, or after some seconds. A run that nobody follows ends. */
+  /** Responds when the status differs from the given one, or after some seconds. */
   followRun: handleUnaryCall<RunStatus, RunStatus>;
   startRun: handleUnaryCall<GetRequest, Empty>;
-  removeRun: handleUnaryCall<GetRequest, Empty>;
+  /** Says that the client which has followed the run is gone. */
+  leaveRun: handleUnaryCall<GetRequest, Empty>;
+  stopRun: handleUnaryCall<StopRunRequest, Empty>;
+  deleteRun: handleUnaryCall<GetRequest, Empty>;
   stopStack: handleUnaryCall<StackActionRequest, StackActionReply>;
   startStack: handleUnaryCall<StackActionRequest, StackActionReply>;
   restartStack: handleUnaryCall<StackActionRequest, StackActionReply>;
@@ -8463,7 +8498,7 @@ export interface ControlClient extends Client {
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: RunStatus) => void,
   ): ClientUnaryCall;
-  /** Responds when the status differs from the given one, or after some seconds. A run that nobody follows ends. */
+  /** Responds when the status differs from the given one, or after some seconds. */
   followRun(request: RunStatus, callback: (error: ServiceError | null, response: RunStatus) => void): ClientUnaryCall;
   followRun(
     request: RunStatus,
@@ -8488,13 +8523,38 @@ export interface ControlClient extends Client {
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: Empty) => void,
   ): ClientUnaryCall;
-  removeRun(request: GetRequest, callback: (error: ServiceError | null, response: Empty) => void): ClientUnaryCall;
-  removeRun(
+  /** Says that the client which has followed the run is gone. */
+  leaveRun(request: GetRequest, callback: (error: ServiceError | null, response: Empty) => void): ClientUnaryCall;
+  leaveRun(
     request: GetRequest,
     metadata: Metadata,
     callback: (error: ServiceError | null, response: Empty) => void,
   ): ClientUnaryCall;
-  removeRun(
+  leaveRun(
+    request: GetRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  stopRun(request: StopRunRequest, callback: (error: ServiceError | null, response: Empty) => void): ClientUnaryCall;
+  stopRun(
+    request: StopRunRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  stopRun(
+    request: StopRunRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  deleteRun(request: GetRequest, callback: (error: ServiceError | null, response: Empty) => void): ClientUnaryCall;
+  deleteRun(
+    request: GetRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: Empty) => void,
+  ): ClientUnaryCall;
+  deleteRun(
     request: GetRequest,
     metadata: Metadata,
     options: Partial<CallOptions>,

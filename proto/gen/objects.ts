@@ -2055,7 +2055,7 @@ export interface Task_Predecessor {
 export interface Task_OneOff {
   /** The deployer who has asked for it; "" for an admin. */
   readonly userId: string;
-  /** When its client was last seen, by the store's clock. */
+  /** When its client was last seen, by the store's clock. 0 once the client has left. */
   readonly seenAtMs: number;
   /** Why the cluster has stopped it, or "". */
   readonly endReason: string;
@@ -2065,12 +2065,14 @@ export interface Task_OneOff {
   readonly earlier?:
     | Task_EarlierData
     | undefined;
-  /** For `compose run --detach`: once started, the task needs no client, and it keeps a log. From feature level 11. */
+  /** For `compose run --detach`: the task has a log instead of a client's streams. From feature level 11. */
   readonly detachment?:
     | Task_Detachment
     | undefined;
   /** The services that should be healthy before the command starts. From feature level 11. */
   readonly awaitedServices: readonly string[];
+  /** The deployer or admin who has asked for it. Absent for the local socket. From feature level 12. */
+  readonly userName?: string | undefined;
 }
 
 export interface Task_Detachment {
@@ -15466,6 +15468,7 @@ function createBaseTask_OneOff(): Task_OneOff {
     earlier: undefined,
     detachment: undefined,
     awaitedServices: [],
+    userName: undefined,
   };
 }
 
@@ -15491,6 +15494,9 @@ export const Task_OneOff = {
     }
     for (const v of message.awaitedServices) {
       writer.uint32(3530).string(v!);
+    }
+    if (message.userName !== undefined) {
+      writer.uint32(4402).string(message.userName);
     }
     return writer;
   },
@@ -15551,6 +15557,13 @@ export const Task_OneOff = {
 
           message.awaitedServices.push(reader.string());
           continue;
+        case 550:
+          if (tag !== 4402) {
+            break;
+          }
+
+          message.userName = reader.string();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -15576,6 +15589,7 @@ export const Task_OneOff = {
       ? Task_Detachment.fromPartial(object.detachment)
       : undefined;
     message.awaitedServices = object.awaitedServices?.map((e) => e) || [];
+    message.userName = object.userName ?? undefined;
     return message;
   },
 };

@@ -33,7 +33,19 @@ export interface CreateRunRequest {
   readonly release?: number | undefined;
   readonly project?: ReleaseRequest | undefined;
   readonly noDeps?: boolean | undefined;
-  readonly detachment?: Task_Detachment | undefined;
+  readonly detachment?:
+    | Task_Detachment
+    | undefined;
+  /** The user's name. Absent for the local socket. */
+  readonly userName?: string | undefined;
+}
+
+export interface StopRunRequest {
+  readonly taskId: string;
+  /** "" for the local socket. */
+  readonly userName: string;
+  /** Replaces the grace period. */
+  readonly timeoutSeconds?: number | undefined;
 }
 
 export interface RunStatus {
@@ -63,6 +75,7 @@ function createBaseCreateRunRequest(): CreateRunRequest {
     project: undefined,
     noDeps: undefined,
     detachment: undefined,
+    userName: undefined,
   };
 }
 
@@ -106,6 +119,9 @@ export const CreateRunRequest = {
     }
     if (message.detachment !== undefined) {
       Task_Detachment.encode(message.detachment, writer.uint32(3546).fork()).ldelim();
+    }
+    if (message.userName !== undefined) {
+      writer.uint32(4402).string(message.userName);
     }
     return writer;
   },
@@ -208,6 +224,13 @@ export const CreateRunRequest = {
 
           message.detachment = Task_Detachment.decode(reader, reader.uint32());
           continue;
+        case 550:
+          if (tag !== 4402) {
+            break;
+          }
+
+          message.userName = reader.string();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -241,6 +264,74 @@ export const CreateRunRequest = {
     message.detachment = (object.detachment !== undefined && object.detachment !== null)
       ? Task_Detachment.fromPartial(object.detachment)
       : undefined;
+    message.userName = object.userName ?? undefined;
+    return message;
+  },
+};
+
+function createBaseStopRunRequest(): StopRunRequest {
+  return { taskId: "", userName: "", timeoutSeconds: undefined };
+}
+
+export const StopRunRequest = {
+  encode(message: StopRunRequest, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.taskId !== "") {
+      writer.uint32(10).string(message.taskId);
+    }
+    if (message.userName !== "") {
+      writer.uint32(18).string(message.userName);
+    }
+    if (message.timeoutSeconds !== undefined) {
+      writer.uint32(24).int64(message.timeoutSeconds);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): StopRunRequest {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseStopRunRequest() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.taskId = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.userName = reader.string();
+          continue;
+        case 3:
+          if (tag !== 24) {
+            break;
+          }
+
+          message.timeoutSeconds = safeInteger(reader.int64() as unknown as number);
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<StopRunRequest>): StopRunRequest {
+    return StopRunRequest.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<StopRunRequest>): StopRunRequest {
+    const message = createBaseStopRunRequest() as any;
+    message.taskId = object.taskId ?? "";
+    message.userName = object.userName ?? "";
+    message.timeoutSeconds = object.timeoutSeconds ?? undefined;
     return message;
   },
 };

@@ -1,6 +1,6 @@
 /** The fields of the Engine API's swarm objects that the client reads. An older engine may omit any of them. */
 import type { Node } from '../shared/api-types/cluster.ts'
-import type { ServiceAutomation, TaskProcess, ComposeKeys } from '../shared/api-types/swarm.ts'
+import type { ServiceAutomation, TaskProcess, TaskRun, ComposeKeys } from '../shared/api-types/swarm.ts'
 import type { PortConfigObject } from '../shared/syntax/ports.ts'
 import type { Replies } from '../shared/api-types/calls.ts'
 
@@ -87,6 +87,7 @@ export interface TaskObject extends Versioned {
   }
   readonly DesiredState: string
   readonly Stopped?: boolean
+  readonly Run?: TaskRun
   readonly JobIteration?: { readonly Index: number }
   readonly Labels?: Readonly<Record<string, string>>
 }

@@ -52,6 +52,8 @@ export class Container {
   restartTimer: { clear(): void } | undefined
   /** The closed destination that the last run has tried to reach, if that run has failed. */
   refusedDestination: Promise<Restriction | undefined> | undefined
+  /** Set once the client of a run's terminal has left. `hangUp` counts its calls here. */
+  checksSinceHangUp: number | undefined
   /** Current paths of the mounted volumes, by destination. */
   sources: ReadonlyMap<string, string> = new Map()
   readonly #waiters: Readonly<Record<WaitCondition, Waiters<WaitResult>>> = {

@@ -10,6 +10,7 @@ import {
 } from '../../proto/gen/objects.ts'
 import { isOpen } from '../shared/api-types/maintenance.ts'
 import { ownerOf, STACK_LABEL } from '../shared/base/stack-labels.ts'
+import { hasRunEnded } from '../shared/service-spec/runs.ts'
 import { isPreview } from './previews.ts'
 import type { ReadView } from './store/contract.ts'
 
@@ -75,8 +76,12 @@ export function isJobMode(spec: ServiceSpec | undefined): boolean {
 
 export type OneOffTask = Task & { readonly oneOff: NonNullable<Task['oneOff']> }
 
-/** Returns the tasks of `essaim stack run` that are not being removed, of one stack or of all. */
-export function listOneOffTasks(view: ReadView, stack?: string): readonly OneOffTask[] {
+/** Returns the runs that have not ended, of one stack or of all. */
+export const listOneOffTasks = (view: ReadView, stack?: string): readonly OneOffTask[] =>
+  listStoredRuns(view, stack).filter((task) => !hasRunEnded(task))
+
+/** Returns the runs that are not being removed, also those that have ended. */
+export function listStoredRuns(view: ReadView, stack?: string): readonly OneOffTask[] {
   return [...view.tasks({ serviceId: '' })]
     .filter((task): task is OneOffTask => task.oneOff !== undefined && task.desiredState < TaskState.REMOVE)
     .filter(({ serviceAnnotations }) => stack === undefined || serviceAnnotations?.labels[STACK_LABEL] === stack)

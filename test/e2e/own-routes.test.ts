@@ -137,6 +137,8 @@ testRoutes('releases', async () => {
   const body = { Service: 'web', Cmd: ['true'] }
   const { ID } = await client.call('POST /stacks/{name}/runs', { params: { name: 'shop' }, body })
   await client.call('POST /runs/{id}/start', { params: { id: ID } })
+  await client.call('POST /runs/{id}/stop', { params: { id: ID }, query: { t: 0 } })
+  await client.call('DELETE /runs/{id}', { params: { id: ID } })
   const ContainerSpec = { Image: 'base:1', Command: ['sleep', '1000'], StopGracePeriod: 1 }
   const Labels = { 'com.docker.stack.namespace': 'slow' }
   const job = { Name: 'slow_job', Labels, TaskTemplate: { ContainerSpec }, Mode: { ReplicatedJob: {} } }

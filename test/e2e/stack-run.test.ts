@@ -113,11 +113,15 @@ test('a shell has a terminal, survives a release, and ends with a message when i
   assert.equal(await shell.ended, 125)
 })
 
-test('the container of a killed client is removed', async () => {
+test('the shell of a killed client ends without executing a half-typed line, and stays in the list', async () => {
   using shell = await openShell()
-  assert.match(await m1.docker('ps'), /shop_web\.run\./)
+  shell.type('touch /data/half-typed')
+  await shell.until(/half-typed/)
   shell.signal('SIGKILL')
-  await untilNoRunIsLeft()
+  const list = () => users.run('dev', 'essaim stack ps --format "{{.Name}} {{.CurrentState}}" shop')
+  await eventually('the end of the shell', async () => (await list()).includes('shop_web.run Exited ('))
+  assert.doesNotMatch(await users.run('dev', 'essaim exec shop_web ls /data'), /half-typed/)
+  assert.doesNotMatch(await users.run('dev', 'docker stack ps shop'), /run/)
 })
 
 test("no port is forwarded on a host's network, and no deployer attaches to a service", async () => {

@@ -204,7 +204,7 @@ const FOR_DEPLOYERS = `${FOR_VIEWERS}
   POST /stacks/{name}/files/{tree} | GET /stacks/{name}/releases/{number}/log
   POST /networks/create | DELETE /networks/{id} | DELETE /volumes/{name...} | DELETE /swarm/volumes/{id}
   POST /containers/{id}/exec | POST /exec/{id}/start | POST /exec/{id}/resize | GET /exec/{id}/json
-  POST /stacks/{name}/runs | POST /runs/{id}/wait | POST /runs/{id}/start
+  POST /stacks/{name}/runs | POST /runs/{id}/wait | POST /runs/{id}/start | POST /runs/{id}/stop | DELETE /runs/{id}
   POST /containers/{id}/attach | POST /containers/{id}/resize | POST /containers/{id}/forward
   POST /stacks/{name}/stop | POST /stacks/{name}/start | POST /stacks/{name}/restart
   POST /containers/{id}/stop | POST /containers/{id}/start | POST /containers/{id}/restart | POST /containers/{id}/kill

@@ -6,10 +6,12 @@ import type {
   TaskSpec as TaskSpecJson,
   TaskStatus as StatusJson,
   TaskProcess,
+  TaskRun,
 } from '../../shared/api-types/swarm.ts'
 import { toDate } from '../../shared/base/dates.ts'
 import { toCauseJson } from '../../shared/causes/json.ts'
 import { findTaskCause } from '../../shared/causes/tasks.ts'
+import { findRunExitCode } from '../../shared/service-spec/runs.ts'
 import { isStoppedTask } from '../../shared/service-spec/stops.ts'
 import { portToJson } from '../../shared/service-spec/service.ts'
 import { annotationsToJson, driverToJson, metaToJson, omitEmpty, timeToJson } from './json.ts'
@@ -39,6 +41,7 @@ export function taskToJson(task: Task, spec: TaskSpecJson, networks: ReadonlyMap
     Status: statusToJson(task),
     DesiredState: taskStateName(task.desiredState),
     ...(isStoppedTask(task) && { Stopped: true }),
+    ...(task.oneOff && { Run: runToJson(task) }),
     ...omitEmpty({
       NetworksAttachments: attachments.map(({ networkId, addresses }) => ({
         Network: attachedNetwork(networkId, networks.get(networkId)),
@@ -48,6 +51,16 @@ export function taskToJson(task: Task, spec: TaskSpecJson, networks: ReadonlyMap
     }),
     ...(jobIteration === undefined ? {} : { JobIteration: { Index: jobIteration } }),
     Volumes: null,
+  }
+}
+
+function runToJson(task: Task): TaskRun {
+  const ExitCode = findRunExitCode(task)
+  return {
+    // A list of tasks has no annotations of their services.
+    Service: (task.annotations?.name ?? '').replace(`.run.${task.id}`, ''),
+    ...omitEmpty({ User: task.oneOff?.userName ?? '', EndReason: toSafeText(task.oneOff?.endReason ?? '') }),
+    ...(ExitCode !== undefined && { ExitCode }),
   }
 }
 

@@ -3,6 +3,7 @@ import type { StartRestoreRequest } from '../../../proto/gen/backup.ts'
 import type { StoredUser } from '../../../proto/gen/objects.ts'
 import { RunStatus } from '../../../proto/gen/runs.ts'
 import type { ContainerEngine } from '../../engine/contract.ts'
+import { nameOf } from '../../shared/access/index.ts'
 import type { RunProgress } from '../../shared/api-types/routes/runs.ts'
 import { bestEffort } from '../../shared/base/best-effort.ts'
 import { sleep, type Clock } from '../../shared/base/clock.ts'
@@ -35,7 +36,7 @@ export function runRoutes(deps: RunRouteDeps): readonly ApiRoute[] {
   const { control } = deps
   return [
     ownRoute('POST /stacks/{name}/runs', async (ctx) => {
-      const { params, body, signal } = ctx
+      const { params, body, user, signal } = ctx
       const project = await readProject(deps, ctx)
       const earlier = await chooseEarlierData(deps, ctx)
       const request = {
@@ -52,6 +53,7 @@ export function runRoutes(deps: RunRouteDeps): readonly ApiRoute[] {
         user: body.User ?? '',
         workingDir: body.WorkingDir ?? '',
         tty: body.Tty ?? false,
+        userName: user && nameOf(user),
       }
       const { taskId, runsServer } = await control.createRun(request, signal)
       return { ID: taskId, DataTime: earlier && new Date(earlier.atMs).toISOString(), RunsServer: runsServer }
@@ -59,6 +61,12 @@ export function runRoutes(deps: RunRouteDeps): readonly ApiRoute[] {
     ownRoute('POST /runs/{id}/wait', ({ params, signal }) => holdRun(deps, params.id, signal)),
     ownRoute('POST /runs/{id}/start', async ({ params, signal }) => {
       await control.startRun({ reference: params.id }, signal)
+    }),
+    ownRoute('POST /runs/{id}/stop', async ({ params, query, user, signal }) => {
+      await control.stopRun({ taskId: params.id, userName: user ? nameOf(user) : '', timeoutSeconds: query.t }, signal)
+    }),
+    ownRoute('DELETE /runs/{id}', async ({ params, signal }) => {
+      await control.deleteRun({ reference: params.id }, signal)
     }),
   ]
 }
@@ -106,7 +114,11 @@ async function* holdRun(deps: RunRouteDeps, taskId: string, signal: AbortSignal)
     }
   } finally {
     // After a failure, the leader notices that nobody follows the run.
-    await bestEffort('remove a finished run', () => deps.control.removeRun({ reference: taskId }))
+    await bestEffort('report that the client of a run has left', () =>
+      deps.control.leaveRun({ reference: taskId }).catch((error: unknown) => {
+        if (!hasClass(error, 'not-found')) throw error
+      }),
+    )
   }
 }
 

@@ -39,7 +39,8 @@ async function list(ctx: RouteContext, { control, localNodeId }: TaskRouteDeps):
       'node',
       nodes.map((node) => (node === 'self' ? (localNodeId() ?? node) : node)),
     )
-  const { tasks, specs, specOf } = await control.listTasks(listRequest(filters), ctx.signal)
+  const request = { ...listRequest(filters), ...(ctx.query.flag('runs') && { withRuns: true }) }
+  const { tasks, specs, specOf } = await control.listTasks(request, ctx.signal)
   const networks = await fetchNetworks(tasks, control, ctx.signal)
   const shown = specs.map(taskSpecToJson)
   ctx.json(

@@ -22,6 +22,7 @@ import { RELEASE_COMMANDS } from '../stack/release-commands.ts'
 import type { ServiceObject } from '../swarm-types.ts'
 import { parseFilters } from '../values.ts'
 import { stackRunCommand } from '../stack/run.ts'
+import { discardRuns, listRuns } from '../stack/run-tasks.ts'
 import { LIST_OPTIONS, TASK_LIST_OPTIONS, tasksText } from './node.ts'
 import { SERVICE_COLUMNS, SERVICE_FIELDS } from './service.ts'
 import { stackGrant, stackRevoke } from '../user/grants.ts'
@@ -81,7 +82,7 @@ const ps: CommandSpec = {
   options: TASK_LIST_OPTIONS,
   async run(cli, [namespace = ''], options) {
     const filters = ofStack(namespace, parseFilters(options['filter'] as string[] | undefined))
-    const tasks = await cli.client().call('GET /tasks', { query: { filters } })
+    const tasks = await cli.client().call('GET /tasks', { query: { filters, runs: true } })
     if (tasks.length === 0) throw notFound('stack', `nothing found in stack: ${namespace}`)
     cli.stdout.write(await tasksText(cli, tasks, options))
     return 0
@@ -162,10 +163,12 @@ async function removeStack(cli: Cli, namespace: string, detach: boolean): Promis
     client.call('GET /configs', { query }),
   ])
   const release = found.length === 0 ? (await listUnfinished(cli)).find(({ Stack }) => Stack === namespace) : undefined
-  if (release === undefined && found.length + networks.length + secrets.length + configs.length === 0) {
+  const runs = await listRuns(cli, namespace)
+  if (release === undefined && runs.length + found.length + networks.length + secrets.length + configs.length === 0) {
     cli.stderr.write(`Nothing found in stack: ${namespace}\n`)
     return true
   }
+  await discardRuns(cli, namespace, runs)
   if (found.length > 1) await stopDependents(cli, namespace)
   const targets = [
     ...found.map((each) => ['service', each.Spec.Name, `/services/${each.ID}`] as const),
@@ -204,7 +207,7 @@ async function cancelRelease(cli: Cli, release: NewestRelease): Promise<void> {
 
 async function untilGone(cli: Cli, namespace: string): Promise<void> {
   for (;;) {
-    const tasks = await cli.client().call('GET /tasks', { query: { filters: ofStack(namespace) } })
+    const tasks = await cli.client().call('GET /tasks', { query: { filters: ofStack(namespace), runs: true } })
     if (
       tasks.every(({ Status }) =>
         ['complete', 'shutdown', 'failed', 'rejected', 'remove', 'orphaned'].includes(Status.State),

@@ -1,10 +1,12 @@
 /** `essaim compose down`. Manuals run it before `up`, so it stops the stack and removes nothing. */
 import type { Mount } from '../../shared/api-types/containers.ts'
 import { failedPrecondition } from '../../shared/base/errors.ts'
-import type { Cli, CommandSpec } from '../command.ts'
+import type { Cli, CommandSpec, OptionValues } from '../command.ts'
+import { toLines } from '../output/releases.ts'
 import { formatCommand } from '../stack/consent.ts'
+import { discardRuns, hasEnded, listRuns, nameRun } from '../stack/run-tasks.ts'
 import { TIMEOUT } from '../stack/stops.ts'
-import { findServices, openProject, type OpenedProject } from './project.ts'
+import { findServices, openProject, toServiceName, type OpenedProject } from './project.ts'
 import { readTimeout, runAction, withFirstServices } from './stops.ts'
 
 export const down: CommandSpec = {
@@ -12,7 +14,7 @@ export const down: CommandSpec = {
   arguments: '[service...]',
   help: 'Stop the stack, so that the next "up" starts it in new containers',
   options: [
-    { flags: '--remove-orphans', help: 'Has no effect: all services stop, and "up --remove-orphans" removes orphans' },
+    { flags: '--remove-orphans', help: 'Also stop and remove the containers of "run"' },
     TIMEOUT,
     { flags: '-v, --volumes', help: 'Only print the commands that remove the stack and its volumes' },
   ],
@@ -21,10 +23,31 @@ export const down: CommandSpec = {
     const opened = await openProject(cli, options, 'interrupt')
     if (options['volumes'] === true) await refuseRemoval(cli, opened, Services)
     const project = await withFirstServices(cli, opened)
-    if (findServices(project, Services).length === 0) cli.stderr.write(`Nothing to stop in stack: ${project.stack}\n`)
+    const services = findServices(project, Services)
+    // Commands stop first, because they may need the services to end cleanly.
+    await settleRuns(cli, project, Services, options)
+    if (services.length === 0) cli.stderr.write(`Nothing to stop in stack: ${project.stack}\n`)
     else await runAction(cli, project, 'stop', { Services, Down: true, ...readTimeout(options) })
     return 0
   },
+}
+
+/** As in Compose, the containers of `run` are orphans: only `--remove-orphans` stops them. */
+async function settleRuns(
+  cli: Cli,
+  project: OpenedProject,
+  names: readonly string[],
+  options: OptionValues,
+): Promise<void> {
+  const { stack } = project
+  const selected = names.map((name) => toServiceName(project, name))
+  const runs = (await listRuns(cli, stack)).filter(({ Run }) => names.length === 0 || selected.includes(Run.Service))
+  if (options['removeOrphans'] === true) {
+    await discardRuns(cli, stack, runs, readTimeout(options).Timeout)
+    return
+  }
+  const running = runs.filter((run) => !hasEnded(run)).map((run) => nameRun(stack, run))
+  cli.stderr.write(toLines(running.map((name) => `WARNING: ${name} keeps running; "down --remove-orphans" stops it`)))
 }
 
 /** @throws failed-precondition `removes-data`, unless there is nothing to remove */

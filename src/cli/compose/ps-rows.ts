@@ -5,34 +5,52 @@ import { humanDuration } from '../../shared/base/units.ts'
 import { cutId, ellipsis, goTime, portsText } from '../output/container-rows.ts'
 import { labelFields } from '../output/labels.ts'
 import type { Fields } from '../output/listing.ts'
-import { toContainerName, toServiceKey, type ComposeReplica } from './replicas.ts'
+import { hasEnded, nameRun, type RunTask } from '../stack/run-tasks.ts'
+import type { ServiceObject } from '../swarm-types.ts'
+import { toContainerName, toServiceKey, toState, type ComposeReplica } from './replicas.ts'
 
-export interface PsRow extends ComposeReplica {
+export interface PsRow extends Pick<ComposeReplica, 'task' | 'state'> {
+  readonly name: string
+  readonly stack: string
+  /** The name of its service in the Compose file. */
+  readonly key: string
+  /** Missing for a one-off command. */
+  readonly service?: ServiceObject
   /** Missing if there is none, if its node does not respond, or if the user is a viewer. */
   readonly container?: ContainerInspect
   /** Its last report says that it runs, but its node does not confirm that. */
   readonly isUnreachable?: boolean
 }
 
+export function toReplicaRow(replica: ComposeReplica): PsRow {
+  const { service } = replica
+  return { ...replica, name: toContainerName(replica), stack: stackOf(service.Spec.Labels), key: toServiceKey(service) }
+}
+
+export function toRunRow(stack: string, task: RunTask): PsRow {
+  const state = hasEnded(task) ? 'exited' : toState(task)
+  return { task, state, name: nameRun(stack, task), stack, key: task.Run.Service.replace(`${stack}_`, '') }
+}
+
 export const PS_COLUMNS = '{{.Name}}\t{{.Image}}\t{{.Command}}\t{{.Service}}\t{{.RunningFor}}\t{{.Status}}\t{{.Ports}}'
 const MAX_COMMAND_LENGTH = 20
 
 /** Returns '' for a replica without a container. */
-export const containerIdOf = ({ task }: ComposeReplica): string => task.Status.ContainerStatus?.ContainerID ?? ''
+export const containerIdOf = ({ task }: PsRow): string => task.Status.ContainerStatus?.ContainerID ?? ''
 export const stateOf = ({ container, state, isUnreachable }: PsRow): string =>
   isUnreachable ? 'unknown' : (container?.State.Status ?? state)
 const exitCodeOf = ({ container, task }: PsRow): number =>
-  (container?.State ?? task.Status.ContainerStatus)?.ExitCode ?? 0
+  task.Run?.ExitCode ?? (container?.State ?? task.Status.ContainerStatus)?.ExitCode ?? 0
 const mountsOf = ({ container }: PsRow): ContainerInspect['Mounts'] => container?.Mounts ?? []
 
 export function createFields(nowMs: number, noTrunc: boolean): Fields<PsRow> {
   return {
     ID: ['CONTAINER ID', (row) => cutId(containerIdOf(row), noTrunc)],
-    Name: ['NAME', toContainerName],
-    Names: ['NAMES', toContainerName],
-    Project: ['PROJECT', ({ service }) => stackOf(service.Spec.Labels)],
-    Service: ['SERVICE', ({ service }) => toServiceKey(service)],
-    Image: ['IMAGE', ({ service, task }) => service.Spec.Labels?.[IMAGE_LABEL] ?? task.Spec.ContainerSpec?.Image ?? ''],
+    Name: ['NAME', ({ name }) => name],
+    Names: ['NAMES', ({ name }) => name],
+    Project: ['PROJECT', ({ stack }) => stack],
+    Service: ['SERVICE', ({ key }) => key],
+    Image: ['IMAGE', ({ service, task }) => service?.Spec.Labels?.[IMAGE_LABEL] ?? task.Spec.ContainerSpec?.Image ?? ''],
     Command: ['COMMAND', (row) => formatCommand(row, noTrunc)],
     CreatedAt: ['CREATED AT', ({ task }) => goTime(Date.parse(task.CreatedAt))],
     RunningFor: ['CREATED', ({ task }) => `${formatAge(task.CreatedAt, nowMs)} ago`],
@@ -93,7 +111,7 @@ function formatStatus(row: PsRow, nowMs: number): string {
 /** Lists the ports that the cluster or the replica's node publishes, and the other ports that the image exposes. */
 function listPorts(row: PsRow): readonly Port[] {
   if (stateOf(row) !== 'running') return []
-  const ofCluster = (row.service.Endpoint?.Ports ?? []).filter(({ PublishMode }) => PublishMode !== 'host')
+  const ofCluster = (row.service?.Endpoint?.Ports ?? []).filter(({ PublishMode }) => PublishMode !== 'host')
   const published = [...ofCluster, ...(row.task.Status.PortStatus?.Ports ?? [])].map((port) => ({
     IP: port.HostIP ?? '0.0.0.0',
     PrivatePort: port.TargetPort ?? 0,

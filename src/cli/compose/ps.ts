@@ -6,17 +6,11 @@ import { renderListing } from '../output/listing.ts'
 import { toLines } from '../output/releases.ts'
 import { toOutputText } from '../output/terminal-text.ts'
 import { LIST_FORMAT } from '../shared-options.ts'
+import { listRuns } from '../stack/run-tasks.ts'
 import { listServiceKeys } from './files.ts'
-import { findServices, openProject, type OpenedProject } from './project.ts'
-import { containerIdOf, createFields, PS_COLUMNS, stateOf, type PsRow } from './ps-rows.ts'
-import {
-  listReplicas,
-  MAX_CONCURRENT_CALLS,
-  toContainerName,
-  toServiceKey,
-  type ComposeReplica,
-  readStates,
-} from './replicas.ts'
+import { findServices, openProject, toServiceName, type OpenedProject } from './project.ts'
+import { containerIdOf, createFields, PS_COLUMNS, stateOf, toReplicaRow, toRunRow, type PsRow } from './ps-rows.ts'
+import { listReplicas, MAX_CONCURRENT_CALLS, readStates } from './replicas.ts'
 
 const ACTIVE_STATES = ['paused', 'restarting', 'running', 'unknown']
 const STATES = [...ACTIVE_STATES, 'created', 'dead', 'exited', 'removing']
@@ -28,7 +22,7 @@ export const ps: CommandSpec = {
   arguments: '[service...]',
   help: 'List the containers on all nodes',
   options: [
-    { flags: '-a, --all', help: 'Also show stopped containers, and replicas that wait for one' },
+    { flags: '-a, --all', help: 'Also show stopped containers, those of "run", and replicas that wait for one' },
     { flags: '--filter <string>', help: 'Filter by state, as in status=running' },
     LIST_FORMAT,
     { flags: '--no-trunc', help: 'Do not truncate output' },
@@ -40,8 +34,8 @@ export const ps: CommandSpec = {
   async run(cli, names, options) {
     const states = parseStates(options)
     const project = await openProject(cli, options, 'use')
-    const replicas = await listShownReplicas(cli, project, names, options)
-    const rows = await pLimit(MAX_CONCURRENT_CALLS).map(replicas, (replica) => inspect(cli, replica))
+    const listed = await listRows(cli, project, names, options)
+    const rows = await pLimit(MAX_CONCURRENT_CALLS).map(listed, (row) => inspect(cli, row))
     const shown = rows.filter((row) => states.includes(stateOf(row)))
     cli.stdout.write(toOutputText(cli.stdout, formatRows(shown, options, cli.now())))
     return 0
@@ -61,42 +55,58 @@ function parseStates({ all, filter, status = [] }: OptionValues): readonly strin
   return all === true ? STATES : ACTIVE_STATES
 }
 
-async function listShownReplicas(
+async function listRows(
   cli: Cli,
   project: OpenedProject,
   names: readonly string[],
   options: OptionValues,
-): Promise<readonly ComposeReplica[]> {
+): Promise<readonly PsRow[]> {
+  const [replicas, runs] = await Promise.all([
+    listReplicaRows(cli, project, names),
+    options['all'] === true ? listRunRows(cli, project, names) : [],
+  ])
   const declared = options['orphans'] === false ? listServiceKeys(project.source) : undefined
-  const services = findServices(project, names).filter((service) => declared?.includes(toServiceKey(service)) ?? true)
+  const rows = [...replicas, ...runs].filter(({ key }) => declared?.includes(key) ?? true)
+  return rows.sort((a, b) => a.name.localeCompare(b.name, 'en', { numeric: true }))
+}
+
+async function listReplicaRows(cli: Cli, project: OpenedProject, names: readonly string[]): Promise<readonly PsRow[]> {
+  const services = findServices(project, names)
   if (services.length === 0) return []
   const [replicas, states] = await Promise.all([listReplicas(cli, services), readStates(cli, project.stack)])
   // After `down`, Compose has no containers. Those of a stack only wait for the next release to discard them.
   const down = states.filter(({ IsDown, State }) => IsDown && State === 'stopped').map(({ Name }) => Name)
-  const present = replicas.filter(({ service }) => !down.includes(service.Spec.Name))
-  return present.sort((a, b) => toContainerName(a).localeCompare(toContainerName(b), 'en', { numeric: true }))
+  return replicas.filter(({ service }) => !down.includes(service.Spec.Name)).map(toReplicaRow)
 }
 
-async function inspect(cli: Cli, replica: ComposeReplica): Promise<PsRow> {
-  if (containerIdOf(replica) === '') return replica
+async function listRunRows(cli: Cli, project: OpenedProject, names: readonly string[]): Promise<readonly PsRow[]> {
+  const selected = names.map((name) => toServiceName(project, name))
+  const runs = await listRuns(cli, project.stack)
+  return runs
+    .filter(({ Run }) => names.length === 0 || selected.includes(Run.Service))
+    .map((run) => toRunRow(project.stack, run))
+}
+
+async function inspect(cli: Cli, row: PsRow): Promise<PsRow> {
+  if (containerIdOf(row) === '') return row
   const signal = AbortSignal.any([cli.signal, AbortSignal.timeout(INSPECT_TIMEOUT_MS)])
   try {
-    const container = await cli.client().call('GET /containers/{id}/json', { params: { id: replica.task.ID }, signal })
+    const container = await cli.client().call('GET /containers/{id}/json', { params: { id: row.task.ID }, signal })
     // A viewer gets only a summary, which says less than the task.
-    return Object.hasOwn(container, 'Path') ? { ...replica, container } : replica
+    return Object.hasOwn(container, 'Path') ? { ...row, container } : row
   } catch (error) {
     cli.signal.throwIfAborted()
     // The container of an ended task may have been pruned.
-    if (!ACTIVE_STATES.includes(replica.state)) return replica
+    if (!ACTIVE_STATES.includes(row.state)) return row
     const reason = signal.aborted ? 'its node does not respond' : messageOf(error)
-    cli.stderr.write(toLines([`WARNING: the state of ${toContainerName(replica)} is unknown: ${reason}`]))
-    return { ...replica, isUnreachable: true }
+    cli.stderr.write(toLines([`WARNING: the state of ${row.name} is unknown: ${reason}`]))
+    return { ...row, isUnreachable: true }
   }
 }
 
 function formatRows(rows: readonly PsRow[], options: OptionValues, nowMs: number): string {
   if (options['quiet'] === true) return toLines(rows.map(containerIdOf).filter((id) => id !== ''))
-  if (options['services'] === true) return toLines([...new Set(rows.map(({ service }) => toServiceKey(service)))])
+  if (options['services'] === true) return toLines([...new Set(rows.map(({ key }) => key))])
   const fields = createFields(nowMs, options['trunc'] === false)
   return renderListing(rows, { fields, columns: PS_COLUMNS, format: options['format'] as string | undefined })
 }

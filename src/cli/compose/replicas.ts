@@ -74,7 +74,7 @@ function rank(task: TaskObject): number {
 
 const hasEnded = ({ Status }: TaskObject): boolean => ['complete', 'failed', 'rejected'].includes(Status.State)
 
-function toState(task: TaskObject): ComposeReplica['state'] {
+export function toState(task: TaskObject): ComposeReplica['state'] {
   const { State, Process, ContainerStatus } = task.Status
   if (!ContainerStatus?.ContainerID) return 'created'
   if (State === 'running') return 'running'

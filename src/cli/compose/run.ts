@@ -55,7 +55,7 @@ export const run: CommandSpec = {
     { flags: '-q, --quiet', help: 'Suppress progress output' },
     { flags: '--quiet-build', hidden: true, help: 'The same as --quiet' },
     { flags: '--quiet-pull', hidden: true, help: 'Has no effect: pulls print no progress' },
-    { flags: '--rm', help: 'With --detach: Do not keep the log after the end. Other commands are always removed' },
+    { flags: '--rm', help: 'Remove the container after its end, instead of a day later' },
     { flags: '-u, --user <string>', help: 'User name or UID (<name|uid>[:<group|gid>])' },
     { flags: '-v, --volume <list>', list: true, help: 'Mount a volume, or a read-only copy of local files' },
     { flags: '-w, --workdir <string>', help: 'Working directory inside the container' },
@@ -77,6 +77,7 @@ export const run: CommandSpec = {
     checkUpFlags(options)
     const flags = new Flags(options)
     const isDetached = options['detach'] === true
+    const removes = options['rm'] === true
     const stdin = options['interactive'] !== false
     const wantsTty = !isDetached && options['tty'] !== false && options['TTY'] !== false
     const tty = wantsTty && [cli.stdin, cli.stdout].every(({ isTTY }) => isTTY)
@@ -96,10 +97,10 @@ export const run: CommandSpec = {
       Cmd: words[0] === '--' ? words.slice(1) : words,
       Tty: tty,
       NoDeps: options['deps'] === false,
-      ...(isDetached && { Detach: true, AutoRemove: options['rm'] === true }),
+      ...(isDetached && { Detach: true, AutoRemove: removes }),
     }
     const { ID } = await cli.client().call('POST /stacks/{name}/runs', { params: { name: project.stack }, body })
-    if (!isDetached) return await attachToRun(cli, ID, { tty, stdin })
+    if (!isDetached) return await attachToRun(cli, ID, { stack: project.stack, tty, stdin, removes })
     await startDetachedRun(cli, ID)
     cli.stdout.write(`${ID}\n`)
     return 0

@@ -168,8 +168,16 @@ const FORWARDED = [
 /** After this many interrupts, the client itself ends. */
 const MAX_INTERRUPTS = 3
 
-/** Forwards signals to the container until the returned function is called. */
-export function forwardSignals({ stderr }: Cli, client: EngineClient, id: string): () => void {
+/**
+ * Forwards signals to the container until the returned function is called.
+ * @param started signals wait for this, because a container without a process would refuse them
+ */
+export function forwardSignals(
+  { stderr }: Cli,
+  client: EngineClient,
+  id: string,
+  started: Promise<unknown> = Promise.resolve(),
+): () => void {
   let interrupts = 0
   const listeners = FORWARDED.map((signal) => {
     const listener = (): void => {
@@ -179,7 +187,7 @@ export function forwardSignals({ stderr }: Cli, client: EngineClient, id: string
         process.exit(1)
       }
       // The container may already have ended.
-      client.json('POST', `/containers/${id}/kill`, { query: { signal } }).catch(() => undefined)
+      started.then(() => client.json('POST', `/containers/${id}/kill`, { query: { signal } })).catch(() => undefined)
     }
     process.on(signal, listener)
     return [signal, listener] as const

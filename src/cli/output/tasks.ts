@@ -62,6 +62,7 @@ function compare(a: string, b: string): number {
 }
 
 function slotName(task: TaskObject, options: TaskListOptions): string {
+  if (task.Run !== undefined) return `${task.Run.Service}.run`
   const service = options.noResolve ? task.ServiceID : (options.serviceNames.get(task.ServiceID) ?? task.ServiceID)
   if (task.Spec.NetworkAttachmentSpec !== undefined) return task.Spec.NetworkAttachmentSpec.ContainerID.slice(0, 12)
   return (task.Slot ?? 0) > 0 ? `${service}.${task.Slot ?? 0}` : `${service}.${task.NodeID ?? ''}`
@@ -73,7 +74,7 @@ function toRows(tasks: readonly TaskObject[], options: TaskListOptions): readonl
     const name = slotName(task, options)
     // Docker indents older tasks only in its default table.
     const indent =
-      name === before && !options.quiet && (options.format === undefined || options.format.startsWith('table'))
+      name === before && task.Run === undefined && !options.quiet && (options.format === undefined || options.format.startsWith('table'))
     before = name
     return { task, shownName: indent ? ` \\_ ${name}` : name }
   })
@@ -99,11 +100,12 @@ export function capitalised(state: string): string {
 function formatState(task: TaskObject, nowMs: number): string {
   const { Status } = task
   const age = humanDuration((nowMs - Date.parse(Status.Timestamp)) / 1000).toLowerCase()
+  if (task.Run?.ExitCode !== undefined) return `Exited (${task.Run.ExitCode}) ${age} ago`
   return `${nameState(task, toDetailedState(Status))} ${age} ago${formatRestarts(Status)}`
 }
 
 function formatError(task: TaskObject, noTrunc: boolean): string {
-  const text = task.Status.Err ?? task.Status.Process?.LastExit?.Err ?? ''
+  const text = task.Run?.EndReason ?? task.Status.Err ?? task.Status.Process?.LastExit?.Err ?? ''
   if (text === '') return ''
   const shown =
     !noTrunc && [...text].length > MAX_ERROR_LENGTH ? `${[...text].slice(0, MAX_ERROR_LENGTH - 1).join('')}…` : text

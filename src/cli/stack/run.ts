@@ -1,7 +1,8 @@
 /** The command `essaim stack run`, which is `docker compose run --rm` on a cluster. */
 import { PassThrough, type Duplex } from 'node:stream'
 import type { RunProgress, StackRunRequest } from '../../shared/api-types/routes/runs.ts'
-import { EssaimError, failedPrecondition, messageOf, systemErrorCode } from '../../shared/base/errors.ts'
+import { bestEffort } from '../../shared/base/best-effort.ts'
+import { EssaimError, failedPrecondition, hasClass, messageOf, systemErrorCode } from '../../shared/base/errors.ts'
 import { toPlainText } from '../../shared/base/safe-text.ts'
 import { envEntry } from '../../shared/syntax/entries.ts'
 import { splitWords } from '../../shared/syntax/words.ts'
@@ -9,13 +10,14 @@ import type { Cli, CommandSpec, ExitStatus } from '../command.ts'
 import { parseDetachKeys } from '../container/detach-keys.ts'
 import { execCommand } from '../container/exec.ts'
 import { startStatusOf } from '../container/run.ts'
-import { copyOutput, copyStreams, followWindowSize } from '../container/terminal.ts'
+import { copyOutput, copyStreams, followWindowSize, forwardSignals } from '../container/terminal.ts'
 import { Flags } from '../parse/given-flags.ts'
 import { formatAge, inSeconds } from '../volume-restore.ts'
 import { checkName } from './options.ts'
+import { removeRun } from './run-tasks.ts'
 import { resolveTimeOfDay } from '../values.ts'
 
-/** Docker's default begins with Ctrl-P, which shells need for their history. These keys stop the command. */
+/** Docker's default begins with Ctrl-P, which shells need for their history. These keys hang up. */
 const ESCAPE_KEYS = 'ctrl-],ctrl-],ctrl-]'
 /**
  * The cluster reports the end of a command this soon after its output has ended, even if it elects a leader meanwhile.
@@ -23,6 +25,8 @@ const ESCAPE_KEYS = 'ctrl-],ctrl-],ctrl-]'
 const END_LIMIT_MS = 30_000
 /** The exit status that a shell reports after SIGPIPE. */
 const BROKEN_PIPE_STATUS = 141
+/** As for other failures that are not the command's own. */
+const DISCONNECTED_STATUS = 125
 /** So much of a server's last output is shown if it does not start. */
 const SERVER_OUTPUT_LENGTH = 1_000
 
@@ -40,7 +44,7 @@ export const stackRunCommand: CommandSpec = {
     { flags: '-t, --tty', hidden: true, help: 'Has no effect: a terminal is used if there is one' },
     { flags: '-T, --no-tty', help: 'Use pipes, also at a terminal' },
     { flags: '--point <id>', help: 'Like --at, with this entry of "essaim volume history"' },
-    { flags: '--rm', hidden: true, help: 'Has no effect: the container is always removed' },
+    { flags: '--rm', hidden: true, help: 'Has no effect: the container is removed once you have seen its end' },
     { flags: '-u, --user <string>', help: 'User name or UID (<name|uid>[:<group|gid>])' },
     { flags: '-w, --workdir <string>', help: 'Working directory inside the container' },
   ],
@@ -52,7 +56,7 @@ export const stackRunCommand: CommandSpec = {
     const { ID, DataTime, RunsServer } = await cli.client().call('POST /stacks/{name}/runs', { params: { name }, body })
     if (DataTime)
       cli.stderr.write(`Using a copy of the data as of ${inSeconds(DataTime)}, ${formatAge(DataTime, cli.now())}.\n`)
-    if (RunsServer !== true) return await attachToRun(cli, ID, { tty: Tty, stdin: true })
+    if (RunsServer !== true) return await attachToRun(cli, ID, { stack: name, tty: Tty, stdin: true, removes: true })
     failOnBrokenPipe(cli)
     return await whileServerRuns(cli, ID, async () =>
       execCommand.run(cli, [ID, ...Cmd], { ...options, tty: Tty, interactive: true }),
@@ -60,26 +64,29 @@ export const stackRunCommand: CommandSpec = {
   },
 }
 
-/** Other commands exit with status 0 when their reader leaves. A run is cut off in the middle of its work. */
+/** Other commands exit with status 0 when their reader leaves. The output of a run is then incomplete. */
 function failOnBrokenPipe(cli: Cli): void {
   cli.stdout.prependListener('error', (error) => {
     if (systemErrorCode(error) === 'EPIPE') process.exit(BROKEN_PIPE_STATUS)
   })
 }
 
-interface RunStreams {
+interface RunOptions {
+  readonly stack: string
   readonly tty: boolean
   /** If false, the command reads an empty input. */
   readonly stdin: boolean
+  /** Removes the run once this client has seen its end. */
+  readonly removes: boolean
 }
 
 /**
  * Starts a run with this terminal or these pipes, and returns its exit status.
  * @throws failed-precondition `run` if it has none
  */
-export function attachToRun(cli: Cli, id: string, streams: RunStreams): Promise<number> {
+export function attachToRun(cli: Cli, id: string, options: RunOptions): Promise<number> {
   failOnBrokenPipe(cli)
-  return new RunSession(cli, id, streams).follow()
+  return new RunSession(cli, id, options).follow()
 }
 
 /**
@@ -160,80 +167,108 @@ async function recordOutput(cli: Cli, id: string, signal: AbortSignal): Promise<
   return () => output
 }
 
-/** Connects the terminal to a run. The cluster removes the run when this ends. */
+/** Connects the terminal to a run. Once the command has started, it continues without this session. */
 class RunSession {
   readonly #cli: Cli
   readonly #id: string
-  readonly #streams: RunStreams
+  readonly #options: RunOptions
   readonly #left = new AbortController()
-  readonly #signal: AbortSignal
+  readonly #started = Promise.withResolvers<undefined>()
   readonly #notices = new Set([''])
   /** Resolves when the container's output has ended. Undefined until the client has attached. */
   #copying: Promise<void> | undefined
   #isOutputComplete = false
+  /** The cluster may have got the request to start the command, and has not reported its end. */
+  #mayRun = false
   #stopResizing: (() => void) | undefined
+  #stopForwarding: (() => void) | undefined
 
-  constructor(cli: Cli, id: string, streams: RunStreams) {
+  constructor(cli: Cli, id: string, options: RunOptions) {
     this.#cli = cli
     this.#id = id
-    this.#streams = streams
-    this.#signal = AbortSignal.any([cli.signal, this.#left.signal])
+    this.#options = options
   }
 
   /** Returns the command's exit status. @throws failed-precondition `run` if it has none */
   async follow(): Promise<number> {
+    this.#cli.signal.throwIfAborted()
+    this.#cli.signal.addEventListener('abort', () => this.#interrupt(), { once: true })
     try {
-      const request = { params: { id: this.#id }, signal: this.#signal }
+      const request = { params: { id: this.#id }, signal: this.#left.signal }
       for await (const progress of this.#cli.client().lines('POST /runs/{id}/wait', request)) {
-        if (progress.error !== undefined) throw toRunError(progress.error)
+        if (progress.error !== undefined) throw new Error(progress.error)
         if (progress.State === 'ended') return await this.#finish(progress)
         await this.#advance(progress)
       }
-      throw toRunError('the connection to the cluster has ended')
+      throw new Error('the connection to the cluster has ended')
     } catch (error) {
-      if (this.#cli.signal.aborted || error instanceof EssaimError) throw error
-      throw toRunError(
-        this.#left.signal.aborted
-          ? messageOf(this.#left.signal.reason)
-          : `the connection to the cluster broke (${messageOf(error)})`,
-      )
+      throw this.#explain(error)
     } finally {
       this.#stopResizing?.()
+      this.#stopForwarding?.()
       this.#left.abort()
       await this.#copying
     }
+  }
+
+  /** As in Compose, Ctrl-C goes to the command once that was started. Before that, it cancels the run. */
+  #interrupt(): void {
+    if (!this.#mayRun) this.#left.abort(this.#cli.signal.reason)
+  }
+
+  #explain(error: unknown): unknown {
+    const reason = messageOf(this.#left.signal.aborted ? this.#left.signal.reason : error)
+    if (!this.#mayRun) return error instanceof EssaimError ? error : toRunError(reason)
+    const advice = `It continues without you; "essaim stack ps ${this.#options.stack}" shows how it ends`
+    return failedPrecondition('run', `disconnected from the command: ${toPlainText(reason)}. ${advice}`, {
+      facts: { exitStatus: DISCONNECTED_STATUS },
+    })
   }
 
   async #advance({ State, Message }: RunProgress): Promise<void> {
     if (!this.#notices.has(Message)) this.#cli.stderr.write(`Waiting: ${toPlainText(Message)}\n`)
     this.#notices.add(Message)
     if (State === 'ready' && this.#copying === undefined) await this.#attachAndStart()
-    if (State === 'running' && this.#streams.tty)
+    if (State !== 'running') return
+    this.#started.resolve(undefined)
+    if (this.#options.tty)
       this.#stopResizing ??= followWindowSize(this.#cli, this.#cli.client(), `/containers/${this.#id}`)
   }
 
   /** In this order, no output is missed. */
   async #attachAndStart(): Promise<void> {
     const client = this.#cli.client()
+    const { signal } = this.#left
     const query = { stream: true, stdin: true, stdout: true, stderr: true, detachKeys: ESCAPE_KEYS }
     const { socket } = await client.hijack(`/containers/${this.#id}/attach`, { query })
-    this.#signal.addEventListener('abort', () => socket.destroy(), { once: true })
+    if (signal.aborted) socket.destroy()
+    signal.throwIfAborted()
+    signal.addEventListener('abort', () => socket.destroy(), { once: true })
     this.#copying = this.#copy(socket).catch((error: unknown) => this.#left.abort(error))
-    await client.call('POST /runs/{id}/start', { params: { id: this.#id }, signal: this.#signal })
+    this.#mayRun = true
+    this.#stopForwarding = forwardSignals(this.#cli, client, this.#id, this.#started.promise)
+    await client.call('POST /runs/{id}/start', { params: { id: this.#id }, signal }).catch((error: unknown) => {
+      if (hasClass(error, 'permission-denied', 'not-found')) this.#mayRun = false
+      throw error
+    })
   }
 
   async #copy(socket: Duplex): Promise<void> {
-    if (!this.#streams.stdin && !this.#streams.tty) socket.end()
-    const options = { ...this.#streams, detachKeys: parseDetachKeys(ESCAPE_KEYS) }
+    const { tty, stdin } = this.#options
+    if (!stdin && !tty) socket.end()
+    const options = { tty, stdin, detachKeys: parseDetachKeys(ESCAPE_KEYS) }
     if ((await copyStreams(this.#cli, socket, options)) === 'detached') throw new Error('you have left it')
     this.#isOutputComplete = socket.readableEnded
-    // If only this connection has broken, a shell would wait for ever, without its terminal.
+    // If only this connection has broken, the user would wait for the command's end without any output.
     setTimeout(() => this.#left.abort(new Error('the connection to its node broke')), END_LIMIT_MS).unref()
   }
 
   async #finish({ ExitCode, Message }: RunProgress): Promise<number> {
+    this.#mayRun = false
+    if (ExitCode !== undefined) await this.#copying
+    // If this fails, the run expires.
+    if (this.#options.removes) await bestEffort('remove a run', () => removeRun(this.#cli, this.#id))
     if (ExitCode === undefined) throw toRunError(Message)
-    await this.#copying
     if (!this.#isOutputComplete) throw toRunError('a part of its output was lost with the connection')
     if (Message !== '') this.#cli.stderr.write(`Note: ${toPlainText(Message)}\n`)
     return ExitCode

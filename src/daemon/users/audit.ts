@@ -43,7 +43,7 @@ const LOOKUP_TIMEOUT_MS = 1_000
 const SENSITIVE =
   /^GET \/(swarm(\/unlockkey)?|containers\/\{id\}\/(archive|export|attach\/ws)|images\/(.*\/)?get|stacks\/.*\/variables)$/
 /** These only belong to a request that has its own entry, or change nothing. */
-const UNINTERESTING = /^POST .*\/(resize|wait|plan|options)$|^POST \/(exec|runs)\//
+const UNINTERESTING = /^POST .*\/(resize|wait|plan|options)$|^POST \/(exec|runs)\/.*\/start$|^DELETE \/runs\//
 const UPLOAD = 'POST /stacks/{name}/files/{tree}'
 const RUN = 'POST /stacks/{name}/runs'
 const FORWARD = 'POST /containers/{id}/forward'
@@ -183,6 +183,7 @@ export class AuditLog {
       if (task?.supervision?.containerName === reference) return reference
       return task && !another ? containerName(await control.getTask({ reference: task.id }, signal)) : reference
     }
+    if (key === 'POST /runs/{id}/stop') return containerName(await control.getTask({ reference }, signal))
     if (key.includes(' /nodes/{id}'))
       return (await control.getNode({ reference }, signal)).description?.hostname ?? reference
     const get = new Map<string, ControlClient['getService' | 'getNetwork' | 'getSecret' | 'getConfig']>([

@@ -8,6 +8,7 @@ import type { Container } from '../container.ts'
 import { bundleDirectory, logPath, type EngineContext } from '../context.ts'
 import type { AttachedStreams, AttachOptions, LogEntry, LogOptions, LogStream, TaskLog } from '../contract.ts'
 import type { ContainerConfig, HostConfig } from '../../shared/api-types/containers.ts'
+import { noteLostClient } from './hang-up.ts'
 import { tagValues, type LogForwarding } from './log-forwarding.ts'
 
 /** @throws invalid-argument `no-stream`; not-implemented `no-log` */
@@ -156,6 +157,7 @@ export async function attach(
   const close = (): void => {
     subscription?.close()
     if (hasInput && closes) hub.closeStdin()
+    if (hasInput) noteLostClient(container)
   }
   signal.addEventListener('abort', close, { once: true })
   context.events.container(container, 'attach')
@@ -164,7 +166,8 @@ export async function attach(
     : undefined
   return {
     tty: config.Tty,
-    stdin: hasInput ? createInput(hub, closes) : undefined,
+    // A killed client only ends its input. Its connection stays half open until the container writes something.
+    stdin: hasInput ? createInput(hub, closes).once('finish', () => noteLostClient(container)) : undefined,
     output: joined(history, subscription?.output),
     close,
   }

@@ -3,8 +3,9 @@ import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { endsWithin, type Timer } from '../../shared/base/clock.ts'
 import type { DirectoryMapping } from '../../runtime/userns/index.ts'
-import { parentCgroup, type EngineContext } from '../context.ts'
+import { bundleDirectory, parentCgroup, type EngineContext } from '../context.ts'
 import type { EngineProcess } from '../contract.ts'
+import { hangUp, noteLostClient } from '../io/hang-up.ts'
 import { LogRotation } from '../io/output.ts'
 import { EndWatch } from '../lifecycle/end-watch.ts'
 import { MemoryReserve } from '../lifecycle/memory-reserve.ts'
@@ -51,6 +52,7 @@ export function createEngineProcess(parts: EngineParts): EngineProcess {
       const reserve = new MemoryReserve(context)
       void reserve.apply()
       await recover(parts)
+      for (const container of context.containerIndex.all()) if (container.running) noteLostClient(container)
       memory.start()
       context.exits.start()
       checks = startChecks(parts, reserve)
@@ -88,7 +90,7 @@ async function prepareMachine(context: EngineContext): Promise<void> {
   context.leaving.start()
 }
 
-function startChecks({ context, lifecycle, forwarding }: EngineParts, reserve: MemoryReserve): Timer {
+function startChecks({ context, lifecycle, forwarding, ending }: EngineParts, reserve: MemoryReserve): Timer {
   const ends = new EndWatch(context, (container, exitCode) => lifecycle.reportEnd(container, exitCode))
   const rotation = new LogRotation(context, forwarding)
   return context.options.clock.every(CHECK_PERIOD_MS, () => {
@@ -96,6 +98,10 @@ function startChecks({ context, lifecycle, forwarding }: EngineParts, reserve: M
     void reserve.apply()
     void context.records.retry()
     void rotation.run()
+    for (const container of context.containerIndex.all()) {
+      if (container.checksSinceHangUp === undefined) continue
+      void hangUp(container, bundleDirectory(context, container.id), () => ending.kill(container, container.id, 'HUP'))
+    }
   })
 }
 

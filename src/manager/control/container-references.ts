@@ -3,11 +3,13 @@ import { TaskState, type Service, type Task } from '../../../proto/gen/objects.t
 import { nameOf } from '../../shared/access/index.ts'
 import { notFound } from '../../shared/base/errors.ts'
 import { SHORT_ID_LENGTH } from '../../shared/base/ids.ts'
+import { stackOf } from '../../shared/base/stack-labels.ts'
 import {
   ambiguousName,
   findPublicContainerName,
   listNamePrefixes,
   parseNumberedName,
+  toRunName,
 } from '../../shared/service-spec/compose-names.ts'
 import { isStoppedTask } from '../../shared/service-spec/stops.ts'
 import { containerName } from '../../shared/service-spec/templates.ts'
@@ -38,7 +40,7 @@ const hasPublicName: NameCheck = ({ spec }) => findPublicContainerName(spec) !==
  * 1. the name of a container, or the id of its task;
  * 2. a slot (`web.1`), or a service;
  * 3. at least 12 characters of an id;
- * 4. a name from Compose: `shop-db-1`, or a `container_name`;
+ * 4. a name from Compose: `shop-web-run-3fa…`, `shop-db-1`, or a `container_name`;
  * 5. a shorter prefix of a container's id, which may match several. As in Docker, the name `db` comes before that.
  *
  * @throws invalid-argument `ambiguous-name`; not-found `no-such-container` for a name that is not valid for the caller
@@ -49,7 +51,7 @@ export function tasksOfContainer(view: ReadView, reference: string, acceptsName 
   const ofId = findByIdPrefix(view, reference)
   // A shorter prefix could be meant as a name.
   if (ofId.length > 0 && reference.length >= SHORT_ID_LENGTH) return ofId
-  const ofComposeName = findByComposeName(view, reference, acceptsName)
+  const ofComposeName = findByRunName(view, reference) ?? findByComposeName(view, reference, acceptsName)
   if (ofComposeName !== undefined) return ofComposeName
   const [refused] = view.byKey(BY_CONTAINER_NAME, reference)
   if (refused === undefined || ofId.length > 0) return ofId
@@ -72,6 +74,13 @@ function findByIdPrefix(view: ReadView, reference: string): readonly Task[] {
   if (begun.length > 0 || !/^[0-9a-f]{1,64}$/.test(reference)) return begun
   // There is no index of container ids, because such requests are rare.
   return [...view.list('task')].filter((task) => task.status?.container?.containerId.startsWith(reference) === true)
+}
+
+function findByRunName(view: ReadView, name: string): readonly Task[] | undefined {
+  const [task] = name.includes('-run-') ? view.byIdPrefix('task', name.slice(-SHORT_ID_LENGTH), 1) : []
+  if (task?.oneOff === undefined) return undefined
+  const service = task.serviceAnnotations
+  return toRunName(stackOf(service?.labels), service?.name ?? '', task.id) === name ? [task] : undefined
 }
 
 /** Services compete for a name even while they have no container, so that an outage cannot change what it means. */

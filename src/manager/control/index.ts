@@ -48,7 +48,7 @@ type ReleaseHandlers =
   | 'listReleases'
   | 'getReleaseContent'
   | 'getPendingVariables'
-type RunHandlers = `${'create' | 'follow' | 'start' | 'remove'}Run`
+type RunHandlers = `${'create' | 'follow' | 'start' | 'leave' | 'stop' | 'delete'}Run`
 type StopHandlers = `${'stop' | 'start' | 'restart'}Stack` | 'getStackState'
 type TagHandlers = 'getStackVersions' | 'recordPull'
 type GitHandlers = `${'get' | 'update' | 'remove'}StackGit` | 'watchGitSources' | 'recordGitResult'

@@ -22,7 +22,7 @@ export function taskHandlers({ store }: ControlParts) {
 
     async listTasks(request: ListRequest): Promise<TaskList> {
       const filters = new ListFilters(request, FILTER_KEYS)
-      return store.view((view) => taskList(matchingTasks(view, filters)))
+      return store.view((view) => taskList(matchingTasks(view, filters, request.withRuns === true)))
     },
   }
 }
@@ -42,7 +42,7 @@ function taskList(tasks: Iterable<Task>): TaskList {
   return list
 }
 
-function* matchingTasks(view: ReadView, filters: ListFilters): Generator<Task> {
+function* matchingTasks(view: ReadView, filters: ListFilters, withRuns: boolean): Generator<Task> {
   const services = filters.values('service').map((reference) => find(view, 'service', reference).id)
   const nodes = filters.values('node').map((reference) => find(view, 'node', reference).id)
   const states = filters.values('desired-state').map(desiredState)
@@ -63,7 +63,7 @@ function* matchingTasks(view: ReadView, filters: ListFilters): Generator<Task> {
     if (!(filters.has('runtime') ? filters.matches('runtime', runtimeOf(task)) : runtimeOf(task) === 'container'))
       continue
     // Docker's clients expect a service for each task in a list.
-    if (task.oneOff !== undefined && container === undefined) continue
+    if (task.oneOff !== undefined && container === undefined && !withRuns) continue
     if (upToDate && !isUpToDate(view, task)) continue
     yield withVolumeNotice(view, task)
   }

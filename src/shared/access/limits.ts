@@ -5,6 +5,7 @@ import { MAX_CONCURRENT_RUNS, LOG_ROTATION } from '../base/cluster-defaults.ts'
 import { ownerOf, STACK_LABEL } from '../base/stack-labels.ts'
 import { MAX_MOUNTED_VOLUMES } from '../volumes/volume-limits.ts'
 import { sizeBytes } from '../base/units.ts'
+import { hasRunEnded } from '../service-spec/runs.ts'
 import { refusal } from './refusals.ts'
 import { containerIn } from './tasks.ts'
 import { limitsOf, mayDeploy, stackOwning, type Annotated, type Deployer } from './users.ts'
@@ -223,7 +224,7 @@ export function checkResourceLimits(
   const { user, facts } = deployer
   const nodes = [...facts.list('node')].length
   const oneOffs = [...facts.tasks({ serviceId: '' })].filter(
-    ({ oneOff, desiredState }) => oneOff && desiredState < TaskState.REMOVE,
+    (task) => task.oneOff && task.desiredState < TaskState.REMOVE && !hasRunEnded(task),
   )
   const others = [...facts.list('service'), ...oneOffs.map(toSingleReplica)].filter(
     (each) => each.id !== after.id && mayDeploy(user, stackOwning(each)),

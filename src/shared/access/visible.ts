@@ -60,8 +60,15 @@ const VIEWS: Readonly<Record<string, (user: StoredUser, object: never) => object
     const { spec, annotations, serviceAnnotations } = task
     const names = { annotations: bare(annotations), serviceAnnotations: bare(serviceAnnotations) }
     const status = task.status && toPublicStatus(task.status)
-    return { ...task, ...names, status, spec: spec && bareTaskSpec(spec), logDriver: undefined }
+    // The reason may quote an error of the task.
+    const oneOff = task.oneOff && { ...task.oneOff, endReason: toPublicReason(task) }
+    return { ...task, ...names, oneOff, status, spec: spec && bareTaskSpec(spec), logDriver: undefined }
   },
+}
+
+function toPublicReason({ oneOff, status }: Task): string {
+  const reason = oneOff?.endReason ?? ''
+  return reason !== '' && reason === status?.error ? toPublicStatus(status).error : reason
 }
 
 function toPublicStatus(status: TaskStatus): TaskStatus {

@@ -337,6 +337,17 @@ export interface AttachedNetwork extends ObjectMeta {
   }
 }
 
+export interface TaskRun {
+  /** The full name of the service whose settings it has. The stack may have no such service. */
+  readonly Service: string
+  /** Who has asked for it. Missing for the local socket. */
+  readonly User?: string
+  /** Why the cluster has stopped it. */
+  readonly EndReason?: string
+  /** Set once it has ended. Never 0 if the cluster has stopped it. */
+  readonly ExitCode?: number
+}
+
 export interface Task extends ObjectMeta {
   readonly Name?: string
   readonly Labels: Labels
@@ -348,6 +359,8 @@ export interface Task extends ObjectMeta {
   readonly DesiredState: string
   /** Essaim only: a user has stopped its replica. Its desired state is `ready`. */
   readonly Stopped?: boolean
+  /** Essaim only: set for a one-off command, which has no `ServiceID`. `GET /tasks` lists these only with `runs=1`. */
+  readonly Run?: TaskRun
   readonly NetworksAttachments?: readonly {
     readonly Network: Partial<AttachedNetwork>
     readonly Addresses: readonly string[]

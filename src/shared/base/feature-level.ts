@@ -37,6 +37,9 @@ export const BOOT_IDS_LEVEL = 12
 /** Needed to record that a release skips its rollback, and which services the next release has to verify again. */
 export const UNVERIFIED_SERVICES_LEVEL = 12
 
+/** From this level on, a run records the name of its user. Earlier managers would drop it. */
+export const RUN_USERS_LEVEL = 12
+
 /**
  * Checks that the cluster supports a feature. Code that sends a request to the leader may have to call this too: a
  * leader with an earlier build does not know the feature, and would drop it instead of refusing it.

@@ -18,6 +18,7 @@ export const PLAIN_CODES = [
   'not-healthy-yet',
   'check-failing',
   'ended-early',
+  'client-lost',
   'other',
 ] as const
 

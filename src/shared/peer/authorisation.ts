@@ -118,7 +118,9 @@ const CONTROL_CALLS: Readonly<Record<string, Readonly<Record<string, MethodRule>
     CreateRun: forUsers(CONTROL),
     FollowRun: forUsers(CONTROL),
     StartRun: forUsers(CONTROL),
-    RemoveRun: forUsers(CONTROL),
+    LeaveRun: forUsers(CONTROL),
+    StopRun: forUsers(CONTROL),
+    DeleteRun: forUsers(CONTROL),
   },
   stops: {
     StopStack: forUsers(CONTROL),

@@ -122,7 +122,7 @@ const STOP_RETRY_MS = 2_000
 const NEXT_RUN_POLL_MS = 250
 /** As the engine reports it for a container that has ended with its machine. */
 const LOST_WITH_NODE: Exit = { exitCode: 255, error: NODE_WENT_DOWN }
-const LOST_CLIENT: Exit = { exitCode: 0, error: 'lost its client, because essaimd on its node has restarted' }
+const LOST_CLIENT = 'lost its client, because essaimd on its node has restarted'
 const STOPPED: Exit = { exitCode: 0, error: 'was stopped by a user' }
 const UNHEALTHY = 'dockerexec: unhealthy container'
 const RUN_EVENTS: ReadonlySet<string> = new Set(['start', 'health_status: healthy', 'health_status: unhealthy'])
@@ -471,10 +471,10 @@ class ContainerController {
     const container = await this.#existing()
     const { oneOff } = this.#task()
     const hasClient = oneOff !== undefined && oneOff.detachment === undefined
-    // A part of its input or output is lost, so it must not count as a success.
+    // The command may finish. But a part of its input or output is lost, so its client must not report a success.
     if (hasClient && !this.#isCreatedHere) {
-      await this.#stop(container.Id)
-      return LOST_CLIENT
+      const { exitCode } = await this.#components.engine.wait(container.Id, 'not-running', signal)
+      return { exitCode, error: LOST_CLIENT, cause: { code: 'client-lost' } }
     }
     if (this.#task().supervision !== undefined)
       return await this.#exitOf(container.Id, await this.#components.engine.wait(container.Id, 'not-running', signal))

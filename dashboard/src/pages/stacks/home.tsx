@@ -18,6 +18,7 @@ import { useReleases } from './data.ts'
 import { Diagram } from './diagram.tsx'
 import { createGraph } from './graph.ts'
 import { Commit, linkTo } from './releases.tsx'
+import { Runs } from './runs.tsx'
 
 const RECENT_REQUESTS = 100
 const MAX_PAGES = 8
@@ -49,6 +50,7 @@ export function Home({ stack, services, problems }: HomeProps) {
       <Diagram graph={createGraph(services, volumes, problems)} />
       <UsagePlots by="stack" name={stack} onPick={(atMs) => navigate(linkToLogs(stack, atMs))} />
       {mayDeploy && <FailedRequests stack={stack} />}
+      <Runs stack={stack} />
       <RecentLogs stack={stack} />
       {!isAtRisk && <Data volumes={used} />}
       <Schedules services={services.filter(({ ScheduleStatus }) => ScheduleStatus)} />

@@ -1,8 +1,8 @@
-/** The calls with which a client creates, follows, starts and removes a command. */
+/** The calls with which a client creates, follows, starts, stops and removes a command. */
 import { isDeepStrictEqual } from 'node:util'
 import type { Empty, GetRequest } from '../../../../proto/gen/control.ts'
 import { TaskState, type ReleaseContent, type Task } from '../../../../proto/gen/objects.ts'
-import type { CreateRunRequest, RunStatus } from '../../../../proto/gen/runs.ts'
+import type { CreateRunRequest, RunStatus, StopRunRequest } from '../../../../proto/gen/runs.ts'
 import {
   ADMIN,
   authorizeEntry,
@@ -18,6 +18,7 @@ import { conflict, notFound } from '../../../shared/base/errors.ts'
 import { newClusterObjectId } from '../../../shared/base/ids.ts'
 import { listSources } from '../../backup/restores.ts'
 import { actAs, callerIdOf } from '../../control/as-user.ts'
+import { isStackVisible } from '../../control/containment.ts'
 import { validateServiceSpec } from '../../control/validate/service.ts'
 import type { CallContext } from '../../rpc/contract.ts'
 import type { OneOffTask } from '../../service-state.ts'
@@ -25,7 +26,7 @@ import type { ReadView, Store, WriteView } from '../../store/index.ts'
 import { planOnDraft, type ReleaseHandlerParts } from '../releases/handlers.ts'
 import { requireConsent } from '../releases/planning/consent.ts'
 import { toEarlierTask } from './earlier-data.ts'
-import { findOneOffTask, outlivesClient, removeOneOffTask } from './loop.ts'
+import { endRun, findOneOffTask, isEnding, removeOneOffTask } from './loop.ts'
 import { findModel, type PlannedRun } from './model.ts'
 import { describeRun, stackOfTask } from './status.ts'
 import { toCommandTask } from './tasks.ts'
@@ -53,7 +54,7 @@ export function runHandlers(parts: RunParts) {
     },
 
     /**
-     * Returns the run's status once it differs from `known`, or after `FOLLOW_MS`. Keeps the run alive.
+     * Returns the run's status once it differs from `known`, or after `FOLLOW_MS`. Records that it has a client.
      * @throws not-found `no-such-run`; permission-denied `not-granted`
      */
     async followRun(known: RunStatus, call: CallContext): Promise<RunStatus> {
@@ -76,13 +77,31 @@ export function runHandlers(parts: RunParts) {
       }),
 
     /**
-     * Removes a run whose client has left, unless it is detached.
+     * Records that the run's client is gone. The loop decides what follows.
      * @throws not-found `no-such-run`
      */
-    removeRun: ({ reference }: GetRequest, call: CallContext): Promise<Empty> =>
+    leaveRun: ({ reference }: GetRequest, call: CallContext): Promise<Empty> =>
       store.update((view) => {
         const task = requireRun(view, reference, call)
-        if (!outlivesClient(task, store.clock.wallMs())) removeOneOffTask(view, task)
+        view.update('task', { ...task, oneOff: { ...task.oneOff, seenAtMs: 0 } })
+        return {}
+      }),
+
+    /** @throws not-found `no-such-run`; permission-denied `not-granted` */
+    stopRun: ({ taskId, userName, timeoutSeconds }: StopRunRequest, call: CallContext): Promise<Empty> =>
+      store.update((view) => {
+        const task = requireRunOfStack(view, taskId, call)
+        const reason = `${userName || 'an admin'} has stopped it`
+        if (!isEnding(task)) endRun(view, { ...task, stopTimeoutSeconds: timeoutSeconds }, reason)
+        return {}
+      }),
+
+    /** @throws not-found `no-such-run`; permission-denied `not-granted`; conflict `run-not-ended` */
+    deleteRun: ({ reference }: GetRequest, call: CallContext): Promise<Empty> =>
+      store.update((view) => {
+        const task = requireRunOfStack(view, reference, call)
+        if (!isEnding(task)) throw conflict('run-not-ended', `run ${reference} has not ended; stop it first`)
+        removeOneOffTask(view, task)
         return {}
       }),
   }
@@ -134,8 +153,19 @@ function createRun({ store, random }: RunParts, view: WriteView, request: Planne
 function requireRun(view: ReadView, id: string, call: CallContext): OneOffTask {
   const task = findOneOffTask(view, id)
   if (task !== undefined && [ADMIN, task.oneOff.userId].includes(callerIdOf(call))) return task
-  throw notFound('no-such-run', `run ${id} not found`)
+  throw noSuchRun(id)
 }
+
+/** Returns the task of a run that the caller may end. Like a service, any deployer of its stack may stop it. */
+function requireRunOfStack(view: WriteView, id: string, call: CallContext): OneOffTask {
+  const task = findOneOffTask(view, id)
+  if (task === undefined || !isStackVisible(view, stackOfTask(task), call)) throw noSuchRun(id)
+  const deployer = findCaller(view, call)
+  if (deployer) requireEntryPermissions(deployer, stackOfTask(task), 'stop')
+  return task
+}
+
+const noSuchRun = (id: string): Error => notFound('no-such-run', `run ${id} not found`)
 
 /** Returns the task of a run after authorising the user again, since its permissions may have been revoked. */
 function requireAllowedRun(view: WriteView, id: string, call: CallContext): OneOffTask {

@@ -2,17 +2,22 @@
 import { TaskState, type Task } from '../../../../proto/gen/objects.ts'
 import type { Clock } from '../../../shared/base/clock.ts'
 import type { Logger } from '../../../shared/base/logger.ts'
+import { hasRunEnded } from '../../../shared/service-spec/runs.ts'
 import { RoundLoop, type Cleanup } from '../../round-loop.ts'
-import { listOneOffTasks, type OneOffTask } from '../../service-state.ts'
-import type { ReadView, Store, WriteView } from '../../store/index.ts'
-import { isDead } from '../../task-rules/task-life.ts'
-import { findEndReason } from './status.ts'
+import { listStoredRuns, type OneOffTask } from '../../service-state.ts'
+import type { Change, ReadView, Store, WriteView } from '../../store/index.ts'
+import { newestFirst } from '../../task-rules/task-life.ts'
+import { findEndReason, findRemoval, stackOfTask } from './status.ts'
 
-/** A command is removed when its client was not seen for this long. That happens when the client's manager dies. */
+/** A client counts as gone when it was not seen for this long. That happens when its manager dies. */
 const ABANDONED_AFTER_MS = 60_000
-/** A detached command stays this long after its end, so that its user can read its log and its exit status. */
-const DETACHED_KEPT_MS = 3_600_000
+/** A run is listed this long after its end, so that a user who has lost the connection can read its exit status. */
+const KEPT_MS = 24 * 3_600_000
+/** A stack keeps so many runs that have ended. Older ones are removed early, because each has a container. */
+const MAX_KEPT = 20
 const PERIOD_MS = 1_000
+/** The period while all runs have ended. */
+const IDLE_PERIOD_MS = 10_000
 /** A longer time between two checks means that the clock has jumped, or that the leader has stalled. */
 const MAX_PAUSE_MS = 15_000
 
@@ -33,42 +38,70 @@ export class RunLoop extends RoundLoop {
   protected follow(): readonly Cleanup[] {
     this.#awakeSinceMs = this.#store.clock.wallMs()
     const unsubscribe = this.#store.onCommit(({ changes }) => {
-      if (changes.some(({ kind, object }) => kind === 'task' && (object as Task).oneOff !== undefined)) this.wake()
+      if (changes.some(concernsRuns)) this.wake()
     })
     return [unsubscribe]
   }
 
   protected async round(signal: AbortSignal): Promise<void> {
-    const tasks = this.#store.view((view) => listOneOffTasks(view))
-    if (tasks.length > 0) this.wakeWithin(PERIOD_MS)
-    await Promise.all(tasks.map(({ id }) => this.#store.update((view) => this.#reconcile(view, id), signal)))
+    const tasks = this.#store.view((view) => listStoredRuns(view))
+    if (tasks.length > 0) this.wakeWithin(tasks.every(hasRunEnded) ? IDLE_PERIOD_MS : PERIOD_MS)
+    const surplus = listSurplus(tasks)
+    const reconcile = ({ id }: Task) => this.#store.update((view) => this.#reconcile(view, id, surplus.has(id)), signal)
+    await Promise.all(tasks.map(reconcile))
   }
 
-  #reconcile(view: WriteView, id: string): void {
+  #reconcile(view: WriteView, id: string, isSurplus: boolean): void {
     const task = findOneOffTask(view, id)
     if (task === undefined) return
     const { oneOff } = task
     const nowMs = this.#store.clock.wallMs()
     if (nowMs - this.#checkedAtMs > MAX_PAUSE_MS) this.#awakeSinceMs = nowMs
     this.#checkedAtMs = nowMs
-    const hasLostClient = nowMs - Math.max(oneOff.seenAtMs, this.#awakeSinceMs) > ABANDONED_AFTER_MS
-    const isAbandoned = hasLostClient && !outlivesClient(task, nowMs)
+    const isSilent = nowMs - Math.max(oneOff.seenAtMs, this.#awakeSinceMs) > ABANDONED_AFTER_MS
+    const hasClient = oneOff.seenAtMs !== 0 && !isSilent
+    const isAbandoned = !hasClient && (isSurplus || !outlivesClient(view, task, nowMs))
     if (isAbandoned) {
       removeOneOffTask(view, task)
       return
     }
-    const endReason = oneOff.endReason === '' && !isDead(task) ? findEndReason(view, task, nowMs) : undefined
-    if (endReason) view.update('task', { ...task, desiredState: TaskState.SHUTDOWN, oneOff: { ...oneOff, endReason } })
+    const endReason = isEnding(task) ? undefined : findEndReason(view, task, nowMs)
+    if (endReason) endRun(view, task, endReason)
   }
 }
 
-/** Returns whether a task stays although its client has left. */
-export function outlivesClient(task: OneOffTask, nowMs: number): boolean {
-  const { detachment, endReason } = task.oneOff
-  if (detachment === undefined || task.desiredState === TaskState.READY) return false
-  const hasEnded = isDead(task) || endReason !== ''
-  if (!hasEnded) return true
-  return !detachment.autoRemove && nowMs - (task.meta?.updatedAtMs ?? 0) < DETACHED_KEPT_MS
+function concernsRuns({ kind, type, object }: Change): boolean {
+  if (kind === 'task') return (object as Task).oneOff !== undefined
+  return type === 'remove' && (kind === 'service' || kind === 'network')
+}
+
+/** Returns the ids of the ended runs that exceed `MAX_KEPT` in their stack. */
+function listSurplus(tasks: readonly Task[]): ReadonlySet<string> {
+  const byStack = Map.groupBy(tasks.filter(hasRunEnded).sort(lastEndedFirst), stackOfTask)
+  return new Set([...byStack.values()].flatMap((ended) => ended.slice(MAX_KEPT)).map(({ id }) => id))
+}
+
+const updatedAtMs = ({ meta }: Task): number => meta?.updatedAtMs ?? 0
+
+const lastEndedFirst = (left: Task, right: Task): number =>
+  updatedAtMs(right) - updatedAtMs(left) || newestFirst(left, right)
+
+/** Returns true if the run has ended, or the cluster is stopping it. */
+export const isEnding = (task: OneOffTask): boolean => task.oneOff.endReason !== '' || hasRunEnded(task)
+
+/** Stops a run, which then counts as failed. Its client and the lists show the reason. */
+export function endRun(view: WriteView, task: OneOffTask, endReason: string): void {
+  view.update('task', { ...task, desiredState: TaskState.SHUTDOWN, oneOff: { ...task.oneOff, endReason } })
+}
+
+/** Returns whether a task stays although it has no client. */
+export function outlivesClient(view: ReadView, task: OneOffTask, nowMs: number): boolean {
+  const { detachment, earlier } = task.oneOff
+  // Nobody would start the first, and the second can deliver its results only to its client.
+  if (task.desiredState < TaskState.COMPLETE || earlier !== undefined) return false
+  if (!hasRunEnded(task)) return true
+  if (detachment?.autoRemove === true || findRemoval(view, task) !== undefined) return false
+  return nowMs - updatedAtMs(task) < KEPT_MS
 }
 
 /** Returns the one-off task with this id, or undefined if it does not exist or is being removed. */

@@ -31,6 +31,7 @@ export function describeRun(view: ReadView, task: OneOffTask, nowMs: number): Ru
   if (stateOf(task) === TaskState.COMPLETE) return { ...toStatus('ended'), exitCode: 0 }
   if (isDead(task)) {
     const cause = findTaskCause(task.status)
+    if (cause?.code === 'client-lost') return toStatus('ended', describeLostClient(task))
     if (cause?.code !== 'exited') return toStatus('ended', task.status?.error || 'its node has stopped it')
     const note = cause.restriction && formatRestriction(cause.restriction, stackOfTask(task))
     return { ...toStatus('ended', note), exitCode: cause.exitCode }
@@ -41,6 +42,12 @@ export function describeRun(view: ReadView, task: OneOffTask, nowMs: number): Ru
     return toStatus('waiting', stateOf(task) === TaskState.NEW ? '' : task.status?.error)
   const awaited = nowMs - createdAtMs(task) < DEPENDENCY_LIMIT_MS ? listStarting(view, task) : []
   return awaited.length > 0 ? toStatus('waiting', `starting ${awaited.join(', ')}`) : toStatus('ready')
+}
+
+/** The client gets no exit status, because it would take an incomplete dump for a success. */
+function describeLostClient({ status }: Task): string {
+  const exitCode = status?.container?.exitCode ?? 0
+  return `essaimd on its node has restarted, which cut off its input and output. It then exited with status ${exitCode}`
 }
 
 /**
@@ -67,7 +74,8 @@ export function findEndReason(view: ReadView, task: OneOffTask, nowMs: number): 
   return findRemoval(view, task) ?? (task.nodeId === '' ? undefined : findEviction(view, task))
 }
 
-function findRemoval(view: ReadView, task: OneOffTask): string | undefined {
+/** Returns what the task has lost through the removal of its stack or service, or undefined. */
+export function findRemoval(view: ReadView, task: OneOffTask): string | undefined {
   const stack = stackOfTask(task)
   const name = serviceNameOf(task)
   if (task.oneOff.fromRelease && listReleases(view, stack).length === 0) return `stack ${stack} was removed`

@@ -3,6 +3,7 @@ import { ContainerSpec, MountType, Task, TaskState, type TaskSpec } from '../../
 import type { CreateRunRequest } from '../../../../proto/gen/runs.ts'
 import { findTaskContainment, nameOf } from '../../../shared/access/index.ts'
 import { conflict } from '../../../shared/base/errors.ts'
+import { RUN_USERS_LEVEL } from '../../../shared/base/feature-level.ts'
 import { findServiceDatabase } from '../../../shared/service-spec/databases.ts'
 import { withAnonymousVolumes } from '../../../shared/service-spec/slot-volumes.ts'
 import { containerOf } from '../../service-state.ts'
@@ -39,10 +40,11 @@ export function toCommandTask(view: ReadView, found: TaskModel, request: CreateR
   const command = { ...toOneOff(view, model, identity), spec, desiredState: TaskState.READY }
   const { detachment } = request
   const awaitedServices = request.noDeps === true ? [] : (model.awaitedServices ?? [])
+  const userName = (view.cluster()?.featureLevel ?? 0) >= RUN_USERS_LEVEL ? request.userName : undefined
   return {
     ...command,
     ...(detachment && { logDriver: task.logDriver }),
-    oneOff: command.oneOff && { ...command.oneOff, detachment, awaitedServices },
+    oneOff: command.oneOff && { ...command.oneOff, detachment, awaitedServices, userName },
   }
 }
 

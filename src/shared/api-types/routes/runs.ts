@@ -25,7 +25,7 @@ export const StackRunRequest = z.strictObject({
   Project: z.optional(ReleaseRequest),
   /** Does not wait for the services that this one needs. */
   NoDeps: z.optional(FLAG),
-  /** Once started, the command needs no client. It has a log, which is kept for an hour after its end. */
+  /** The command has a log instead of a client's streams. */
   Detach: z.optional(FLAG),
   /** With `Detach`: does not keep the command after its end. */
   AutoRemove: z.optional(FLAG),
@@ -56,16 +56,21 @@ export type RunProgress = Infer<typeof RunProgress>
 
 export const RUN_ROUTES = {
   /**
-   * Prepares a container with the settings of a service. It is removed after a minute, unless a client waits for it.
+   * Prepares a container with the settings of a service. It is removed after a minute, unless a client waits for it or
+   * starts it.
    */
   'POST /stacks/{name}/runs': { role: 'deployer', body: StackRunRequest, status: 201, reply: CreatedRun },
   /**
-   * Reports each change of a run, and its state every ten seconds. Closing the connection stops and removes the run,
-   * unless that has started with `Detach`.
+   * Reports each change of a run, and its state every ten seconds. Closing the connection removes a run that has
+   * not started, or that uses earlier data. Any other run continues, and is listed for a day after its end.
    */
   'POST /runs/{id}/wait': { role: 'deployer', long: true, lines: RunProgress },
   /** Starts the command of a run. */
   'POST /runs/{id}/start': { role: 'deployer', status: 204 },
+  /** Stops a run, which then counts as failed. `t` replaces the grace period, in seconds. */
+  'POST /runs/{id}/stop': { role: 'deployer', query: z.object({ t: z.optional(between(0, 86_400)) }), status: 204 },
+  /** Removes a run that has ended or was stopped, with its container. */
+  'DELETE /runs/{id}': { role: 'deployer', status: 204 },
   /** Turns this connection into one to a TCP port of a container. Send `Connection: Upgrade` and `Upgrade: tcp`. */
   'POST /containers/{id}/forward': {
     role: 'deployer',

@@ -1,11 +1,13 @@
 /** The life of one-off tasks, and who may have one. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { ControlService } from '../../../../../proto/gen/control.ts'
-import { ApiSettings, StoredUser, Volume } from '../../../../../proto/gen/objects.ts'
+import { ControlService, type TaskList } from '../../../../../proto/gen/control.ts'
+import { ApiSettings, NodeAvailability, StoredUser, Volume } from '../../../../../proto/gen/objects.ts'
 import { CreateRunRequest, RunStatus } from '../../../../../proto/gen/runs.ts'
+import { taskToJson } from '../../../../../src/api/convert/tasks.ts'
 import { withConstraint } from '../../../../../src/manager/stacks/releases/model/specs.ts'
 import { listSpare } from '../../../../../src/manager/stacks/images/kept.ts'
+import { findOneOffTask, outlivesClient } from '../../../../../src/manager/stacks/runs/loop.ts'
 import { STACK_LABEL } from '../../../../../src/shared/base/stack-labels.ts'
 import { ReleaseScene, toRollback, type StackSketch } from '../../../../sim/release-scene.ts'
 import { at } from '../../../../sim/tag-scene.ts'
@@ -48,7 +50,7 @@ const follow = (scene: ReleaseScene, taskId: string) =>
 const enter = (scene: ReleaseScene, reference: string) =>
   scene.ask(ControlService.findContainer, { reference, enters: true })
 
-test('a run has no alias and no port, lasts while its client is seen, and outlives the leader', async () => {
+test('a run has no alias and no port, waits for its start while its client is seen, and outlives the leader', async () => {
   const scene = await startShop({ web: { port: 8080 } })
   const id = await run(scene)
   const task = scene.view.get('task', id)!
@@ -187,12 +189,101 @@ test('a detached run outlives its client once it has started', async () => {
   const unstarted = await create(scene, request)
   const started = await create(scene, request)
   await scene.ask(ControlService.startRun, { reference: started })
-  for (const reference of [unstarted, started]) await scene.ask(ControlService.removeRun, { reference })
+  for (const reference of [unstarted, started]) await scene.ask(ControlService.leaveRun, { reference })
   await scene.run(70_000)
   assert.equal(scene.view.get('task', unstarted), undefined)
   assert.equal(scene.running('shop_import').length, 1)
   await scene.run(20_000)
   assert.equal(scene.view.get('task', started), undefined)
+})
+
+async function start(scene: ReleaseScene, service: string): Promise<string> {
+  const reference = await create(scene, { service, userName: 'ana' })
+  await scene.ask(ControlService.startRun, { reference })
+  await scene.run(2_000)
+  return reference
+}
+
+/** Returns the runs as `GET /tasks?runs=1` shows them. */
+async function listRuns(scene: ReleaseScene) {
+  const { tasks } = await scene.ask<TaskList>(ControlService.listTasks, { filters: {}, withRuns: true })
+  return tasks.flatMap((task) => taskToJson(task, {}, new Map()).Run ?? [])
+}
+
+test('a run finishes without its client, and is listed with its exit status for a day', async () => {
+  const scene = await startShop({ web: {}, migrate: { replicas: 0, exits: 3, runsMs: 200_000 } })
+  const left = await start(scene, 'migrate')
+  await scene.ask(ControlService.leaveRun, { reference: left })
+  // The client of the second run vanishes with its manager, so nobody reports that.
+  await start(scene, 'migrate')
+  await scene.run(150_000)
+  assert.equal(scene.running('shop_migrate').length, 2)
+  await scene.run(150_000)
+  const ended = { Service: 'shop_migrate', User: 'ana', ExitCode: 3 }
+  assert.deepEqual(await listRuns(scene), [ended, ended])
+  const { tasks } = await scene.ask<TaskList>(ControlService.listTasks, { filters: {} })
+  assert.equal(tasks.length, 1, "Docker's clients get only the tasks of services")
+
+  const task = findOneOffTask(scene.view, left)!
+  const isKeptAfter = (hours: number) => outlivesClient(scene.view, task, task.meta!.updatedAtMs + hours * 3_600_000)
+  assert.deepEqual([23, 25].map(isKeptAfter), [true, false])
+})
+
+test('runs that have ended count against no limit, are kept up to a number, and go with their service', async () => {
+  const scene = await startShop({ web: {}, report: { replicas: 0, exits: 0, runsMs: 100 } })
+  await grant(scene, {}, { tasks: 2 })
+  actAs(scene, 'ana')
+  const ids = []
+  for (let count = 0; count < 22; count += 1) {
+    const reference = await start(scene, 'report')
+    await scene.ask(ControlService.leaveRun, { reference })
+    ids.push(reference)
+  }
+  await scene.run(2_000)
+  assert.deepEqual(
+    ids.filter((id) => scene.view.get('task', id)),
+    ids.slice(2),
+  )
+  await scene.remove('shop_report')
+  await scene.run(2_000)
+  assert.deepEqual(await listRuns(scene), [])
+})
+
+test('any deployer of the stack can stop a run, which then fails, and can remove it only after that', async () => {
+  const scene = await startShop()
+  await scene.write((view) => {
+    const spec = { annotations: { name: 'eve' }, role: 'deployer', grants: { Stacks: { values: ['bank'] } } }
+    view.create('user', StoredUser.fromPartial({ id: 'eve', spec }))
+  })
+  actAs(scene, 'ana')
+  const taskId = await start(scene, 'web')
+  actAs(scene, 'eve')
+  await assert.rejects(scene.ask(ControlService.stopRun, { taskId, userName: 'eve' }), { code: 'no-such-run' })
+  assert.deepEqual(await listRuns(scene), [])
+  actAs(scene, 'ben')
+  await assert.rejects(scene.ask(ControlService.deleteRun, { reference: taskId }), { code: 'run-not-ended' })
+  await scene.ask(ControlService.stopRun, { taskId, userName: 'ben' })
+  await scene.run(2_000)
+  const [stopped] = await listRuns(scene)
+  assert.equal(stopped?.EndReason, 'ben has stopped it')
+  assert.ok(stopped.ExitCode)
+  await scene.ask(ControlService.deleteRun, { reference: taskId })
+  await scene.run(2_000)
+  assert.deepEqual([scene.view.get('task', taskId), scene.running('shop_web').length], [undefined, 1])
+})
+
+test('a drain ends a run that has no client, with a status other than 0', async () => {
+  const scene = await startShop()
+  const reference = await start(scene, 'web')
+  await scene.ask(ControlService.leaveRun, { reference })
+  await scene.write((view) => {
+    const node = view.get('node', view.get('task', reference)!.nodeId)!
+    view.update('node', { ...node, spec: { ...node.spec!, availability: NodeAvailability.DRAIN } })
+  })
+  await scene.run(10_000)
+  const [drained] = await listRuns(scene)
+  assert.match(drained?.EndReason ?? '', /is drained/)
+  assert.ok(drained?.ExitCode)
 })
 
 test('a command waits for a dependency that should be healthy, unless it has --no-deps', async () => {
