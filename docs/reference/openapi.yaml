@@ -2939,6 +2939,36 @@ paths:
                 $ref: "#/components/schemas/UserCertificateReply"
         default:
           $ref: "#/components/responses/Error"
+  /users/{id}/plan:
+    post:
+      operationId: postUsersByIdPlan
+      tags:
+        - users
+      description: Lists what exceeds these grants of the stack `stack:NAME`, and has not stopped. Changes nothing.
+      x-role: admin
+      parameters:
+        - name: id
+          in: path
+          required: true
+          schema:
+            type: string
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: "#/components/schemas/UserSpecJson"
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                type: array
+                items:
+                  $ref: "#/components/schemas/Excess"
+        default:
+          $ref: "#/components/responses/Error"
   /users/{id}/update:
     post:
       operationId: postUsersByIdUpdate
@@ -2967,6 +2997,11 @@ paths:
             type: array
             items:
               type: string
+        - name: stop
+          in: query
+          description: Needed to take a grant from a stack while anything exceeds the new grants. That is then stopped.
+          schema:
+            type: boolean
       requestBody:
         required: true
         content:
@@ -3942,6 +3977,40 @@ components:
           type: string
       required:
         - message
+    Excess:
+      type: object
+      properties:
+        Kind:
+          type: string
+          enum:
+            - service
+            - task
+            - run
+          description: What a revocation does. A `service` is stopped. A `task` is replaced, because its service fits. A `run` is
+            ended.
+        Service:
+          type: string
+          description: The full name.
+        Tasks:
+          type: array
+          items:
+            type: string
+          description: The names of the containers.
+        Reason:
+          type: string
+        RemovesContainers:
+          type: boolean
+          description: The containers do not outlast the stop, so their files and anonymous volumes are lost.
+        IsUnreachable:
+          type: boolean
+          description: All of its tasks that may still run are on nodes that are down.
+      required:
+        - Kind
+        - Service
+        - Tasks
+        - Reason
+        - RemovesContainers
+        - IsUnreachable
     ExportedService:
       type: object
       properties:

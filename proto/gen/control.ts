@@ -562,7 +562,15 @@ export interface PutUserRequest {
     | UserSpec
     | undefined;
   /** The entries of `StoredUser.unreviewed` that the admin has granted again. */
-  readonly reviewed?: UserSpec_Grant | undefined;
+  readonly reviewed?:
+    | UserSpec_Grant
+    | undefined;
+  /** The admin accepts that the tasks which exceed a stack's new grants are stopped. */
+  readonly stopsTasks?:
+    | boolean
+    | undefined;
+  /** The admin's name. Absent for the local socket. */
+  readonly userName?: string | undefined;
 }
 
 /** The user of a request, and what it has shown: the fingerprint of a key, or the hash of a token or of a link's code. */
@@ -654,6 +662,8 @@ export interface FindContainerRequest {
   readonly reference: string;
   /** The caller wants to run a command in it, or to copy files. */
   readonly enters: boolean;
+  /** The caller wants to start or restart it. */
+  readonly starts?: boolean | undefined;
 }
 
 export interface WatchRequest {
@@ -5010,7 +5020,14 @@ export const UpdateApiRequest_Names = {
 };
 
 function createBasePutUserRequest(): PutUserRequest {
-  return { reference: "", version: 0, spec: undefined, reviewed: undefined };
+  return {
+    reference: "",
+    version: 0,
+    spec: undefined,
+    reviewed: undefined,
+    stopsTasks: undefined,
+    userName: undefined,
+  };
 }
 
 export const PutUserRequest = {
@@ -5026,6 +5043,12 @@ export const PutUserRequest = {
     }
     if (message.reviewed !== undefined) {
       UserSpec_Grant.encode(message.reviewed, writer.uint32(2642).fork()).ldelim();
+    }
+    if (message.stopsTasks !== undefined) {
+      writer.uint32(4400).bool(message.stopsTasks);
+    }
+    if (message.userName !== undefined) {
+      writer.uint32(4410).string(message.userName);
     }
     return writer;
   },
@@ -5065,6 +5088,20 @@ export const PutUserRequest = {
 
           message.reviewed = UserSpec_Grant.decode(reader, reader.uint32());
           continue;
+        case 550:
+          if (tag !== 4400) {
+            break;
+          }
+
+          message.stopsTasks = reader.bool();
+          continue;
+        case 551:
+          if (tag !== 4410) {
+            break;
+          }
+
+          message.userName = reader.string();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -5085,6 +5122,8 @@ export const PutUserRequest = {
     message.reviewed = (object.reviewed !== undefined && object.reviewed !== null)
       ? UserSpec_Grant.fromPartial(object.reviewed)
       : undefined;
+    message.stopsTasks = object.stopsTasks ?? undefined;
+    message.userName = object.userName ?? undefined;
     return message;
   },
 };
@@ -5816,7 +5855,7 @@ export const StartSessionRequest = {
 };
 
 function createBaseFindContainerRequest(): FindContainerRequest {
-  return { reference: "", enters: false };
+  return { reference: "", enters: false, starts: undefined };
 }
 
 export const FindContainerRequest = {
@@ -5826,6 +5865,9 @@ export const FindContainerRequest = {
     }
     if (message.enters !== false) {
       writer.uint32(16).bool(message.enters);
+    }
+    if (message.starts !== undefined) {
+      writer.uint32(4400).bool(message.starts);
     }
     return writer;
   },
@@ -5851,6 +5893,13 @@ export const FindContainerRequest = {
 
           message.enters = reader.bool();
           continue;
+        case 550:
+          if (tag !== 4400) {
+            break;
+          }
+
+          message.starts = reader.bool();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -5867,6 +5916,7 @@ export const FindContainerRequest = {
     const message = createBaseFindContainerRequest() as any;
     message.reference = object.reference ?? "";
     message.enters = object.enters ?? false;
+    message.starts = object.starts ?? undefined;
     return message;
   },
 };
@@ -7499,6 +7549,16 @@ export const ControlService = {
     responseSerialize: (value: StoredUser) => Buffer.from(StoredUser.encode(value).finish()),
     responseDeserialize: (value: Buffer) => StoredUser.decode(value),
   },
+  /** Returns `Excess[]` for the account of a stack with this spec. See src/shared/api-types/routes/users.ts. */
+  listExcess: {
+    path: "/essaim.v1.Control/ListExcess",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: PutUserRequest) => Buffer.from(PutUserRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => PutUserRequest.decode(value),
+    responseSerialize: (value: ReleaseReply) => Buffer.from(ReleaseReply.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => ReleaseReply.decode(value),
+  },
   /** Returns what the store has under a stack's name, as a list of phrases in JSON. */
   listStackContents: {
     path: "/essaim.v1.Control/ListStackContents",
@@ -7773,6 +7833,8 @@ export interface ControlServer extends UntypedServiceImplementation {
   getAccess: handleUnaryCall<AccessRequest, AccessState>;
   updateApi: handleUnaryCall<UpdateApiRequest, Empty>;
   putUser: handleUnaryCall<PutUserRequest, StoredUser>;
+  /** Returns `Excess[]` for the account of a stack with this spec. See src/shared/api-types/routes/users.ts. */
+  listExcess: handleUnaryCall<PutUserRequest, ReleaseReply>;
   /** Returns what the store has under a stack's name, as a list of phrases in JSON. */
   listStackContents: handleUnaryCall<GetRequest, ReleaseReply>;
   /** Returns the grants of a stack, and whether it is delegated. */
@@ -9354,6 +9416,22 @@ export interface ControlClient extends Client {
     metadata: Metadata,
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: StoredUser) => void,
+  ): ClientUnaryCall;
+  /** Returns `Excess[]` for the account of a stack with this spec. See src/shared/api-types/routes/users.ts. */
+  listExcess(
+    request: PutUserRequest,
+    callback: (error: ServiceError | null, response: ReleaseReply) => void,
+  ): ClientUnaryCall;
+  listExcess(
+    request: PutUserRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: ReleaseReply) => void,
+  ): ClientUnaryCall;
+  listExcess(
+    request: PutUserRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: ReleaseReply) => void,
   ): ClientUnaryCall;
   /** Returns what the store has under a stack's name, as a list of phrases in JSON. */
   listStackContents(

@@ -3297,7 +3297,14 @@ export interface StoredUser {
     | boolean
     | undefined;
   /** For the account of a stack: wide grants that version 0.4 may have added by itself, such as `Volumes=media`. */
-  readonly unreviewed?: UserSpec_Grant | undefined;
+  readonly unreviewed?:
+    | UserSpec_Grant
+    | undefined;
+  /**
+   * For the account of a stack: a revocation has stopped all that exceeded its grants, so the cluster itself starts no
+   * such task either. From feature level 12.
+   */
+  readonly hasRevoked?: boolean | undefined;
   readonly spec:
     | UserSpec
     | undefined;
@@ -24970,6 +24977,7 @@ function createBaseStoredUser(): StoredUser {
     delegated: undefined,
     undecided: undefined,
     unreviewed: undefined,
+    hasRevoked: undefined,
     spec: undefined,
     certificates: [],
     sessions: [],
@@ -24996,6 +25004,9 @@ export const StoredUser = {
     }
     if (message.unreviewed !== undefined) {
       UserSpec_Grant.encode(message.unreviewed, writer.uint32(2642).fork()).ldelim();
+    }
+    if (message.hasRevoked !== undefined) {
+      writer.uint32(4400).bool(message.hasRevoked);
     }
     if (message.spec !== undefined) {
       UserSpec.encode(message.spec, writer.uint32(26).fork()).ldelim();
@@ -25064,6 +25075,13 @@ export const StoredUser = {
 
           message.unreviewed = UserSpec_Grant.decode(reader, reader.uint32());
           continue;
+        case 550:
+          if (tag !== 4400) {
+            break;
+          }
+
+          message.hasRevoked = reader.bool();
+          continue;
         case 3:
           if (tag !== 26) {
             break;
@@ -25119,6 +25137,7 @@ export const StoredUser = {
     message.unreviewed = (object.unreviewed !== undefined && object.unreviewed !== null)
       ? UserSpec_Grant.fromPartial(object.unreviewed)
       : undefined;
+    message.hasRevoked = object.hasRevoked ?? undefined;
     message.spec = (object.spec !== undefined && object.spec !== null) ? UserSpec.fromPartial(object.spec) : undefined;
     message.certificates = object.certificates?.map((e) => StoredUser_Certificate.fromPartial(e)) || [];
     message.sessions = object.sessions?.map((e) => UserSession.fromPartial(e)) || [];

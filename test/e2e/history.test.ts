@@ -93,7 +93,7 @@ test('a deployer restores an earlier version, and keeps the number of replicas',
 test('a deployer cannot restore a version whose grant was revoked', async () => {
   const update = 'docker service update --detach'
   await users.run('anna', `essaim stack grant shop --port 8022; ${update} --publish-add 8022:22 shop_web`)
-  await users.run('anna', `${update} --publish-rm 22 shop_web; essaim stack revoke shop --port 8022`)
+  await users.run('anna', `${update} --publish-rm 22 shop_web; essaim stack revoke --yes shop --port 8022`)
   assert.match((await users.try('ci', 'essaim service rollback --to 6 shop_web')).stderr, /stack shop may not publish/)
 })
 

@@ -97,6 +97,8 @@ testRoutes('users and the dashboard', async () => {
     essaim user add ben --role viewer --link
     essaim user update ana --view-add shop --limit-images 1g
     essaim user ls
+    essaim stack grant other --port 9000
+    essaim stack revoke other --port 9000
     essaim dashboard enable --domain cluster.test
     essaim dashboard status
     essaim dashboard link ana`)

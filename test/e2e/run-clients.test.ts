@@ -108,7 +108,7 @@ describe('the client of compose run', { skip: composeIsMissing }, () => {
   })
 
   test("a command outlives a restart of its node's essaimd, but its client does not report a success", async () => {
-    await withEssaim('rm output')
+    await withEssaim('rm -f output')
     const client = withEssaim(`${begin('web', toMigration('restart', 0))}\nwait $! || echo $?`)
     await untilPrinted(withEssaim, 'cat output || true', 'began')
     const worker = cluster.host('w1')

@@ -68,7 +68,7 @@ test("a stack's grants serve all its deployers, and another deployer only views 
   for (const change of ['service scale -d shop_web=0', 'service rm shop_web', 'exec shop_web.1 env'])
     assert.match(await refusalOf('bob', `docker ${change}`), /user bob may not/)
 
-  await users.run('local', 'essaim stack revoke shop --port 8080')
+  await users.run('local', 'essaim stack revoke --yes shop --port 8080')
   assert.match(await refusalOf('ci', 'docker service update -d --env-add A=1 shop_web'), /may not publish/)
   assert.match(await users.run('local', 'essaim audit'), /stack:shop +ok +-port 8080/)
 })

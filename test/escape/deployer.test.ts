@@ -219,12 +219,14 @@ test('a deployer may set exactly those fields of a service that a list written b
   assert.deepEqual(wrong, [])
 })
 
-test('a deployer can scale a service that has lost its grant, but not change it, enter it, or return to it', async () => {
+test('a deployer can remove a service that has lost its grant, but not change it, enter it, or return to it', async () => {
   const create = `docker service create ${RUN} --name shop_agent -l ${STACK}=shop --network shop_default`
   assert.match((await users.try('local', `${create} --cap-add SYS_ADMIN demo:1`)).stderr, /only an admin-only stack/)
   await admin(`mkdir lost; essaim stack grant shop --host-folder $PWD/lost:ro
     ${create} --mount type=bind,src=$PWD/lost,dst=/host,ro demo:1
-    essaim stack revoke shop --host-folder $PWD/lost:ro`)
+    until docker exec shop_agent.1 true; do sleep 0.2; done
+    essaim stack revoke --yes shop --host-folder $PWD/lost:ro`)
+  assert.equal(await admin('docker ps --quiet --filter name=shop_agent'), '')
   await eventually('the agent', () => mallory.ok('GET /containers/shop_agent.1/json'))
   const { Spec } = (await mallory.ok('GET /services/shop_agent')).json as { Spec: Json }
   const changed = merge(Spec, container({ Command: ['sh', '-c', 'cat /host/shadow'] }))
@@ -298,7 +300,7 @@ test('the node refuses a granted directory that is a link to the system, or part
     await mallory.ok('DELETE /services/shop_thief')
   }
   assert.equal((await start('shop_try', mount({ Type: 'bind', Source: granted }))).State, 'running')
-  await admin(`essaim stack revoke shop ${grants}`)
+  await admin(`essaim stack revoke --yes shop ${grants}`)
 })
 
 test('the leader refuses a huge spec and a huge name of a deployer before it works on them', async () => {
@@ -720,7 +722,7 @@ test('the audit log names the permissions that a change gives or takes, and the 
   await users.add('boss', '--role admin')
   await users.run(
     'boss',
-    `essaim stack grant shop --host-folder /srv; essaim stack revoke shop --network spare
+    `essaim stack grant shop --host-folder /srv; essaim stack revoke --yes shop --network spare
     docker service create ${RUN} --replicas 0 --name tool --network shop_default --cap-add SYS_TIME -e K=bank-env demo:1
     docker service update --detach --mount-add type=bind,src=/etc,dst=/e --cap-add NET_ADMIN tool
     docker node update --availability pause m1; docker node update --availability active m1

@@ -198,7 +198,7 @@ test('each grant of --reach opens only its own destinations', async () => {
     })
   await admin('essaim stack grant shop --reach metadata')
   await awaitReach(METADATA)
-  await admin('essaim stack revoke shop --reach metadata; essaim stack grant shop --reach node-ports')
+  await admin('essaim stack revoke --yes shop --reach metadata; essaim stack grant shop --reach node-ports')
   await awaitReach(NODE_PORTS)
 })
 

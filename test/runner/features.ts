@@ -11,7 +11,7 @@ const WORDS = {
   services:
     'service orchestrat schedul placement constraint automation rolling deploy(?!er) forecast bad-specs memory pressure ' +
     'packing scale job same-as-swarm public-reports manager/control worker executor updates-page',
-  stacks: 'stack replicas?\\b git compose release deploy(?!er) data-from',
+  stacks: 'stack replicas?\\b run-clients git compose release deploy(?!er) data-from',
   nodes:
     'raft store membership ca/ certificates root-rotation peer rpc dispatcher composition swarm node failover failure ' +
     'manager(?!/) integration/manager/(?!acme) linearizable two-of-five reboot restart chaos hostile-clients disk leader',
@@ -19,7 +19,7 @@ const WORDS = {
   volumes: 'volume replicat database move set-back cluster-disk received-snapshots stack-edits apps patroni data-from',
   backups: 'backup recover pgbackrest',
   http: 'http(?!2) ingress acme idle-services',
-  users: 'user(?!ns) access deployer audit authorisation planted-secrets',
+  users: 'user(?!ns) access deployer audit authorisation revocation planted-secrets',
   dashboard: 'dashboard',
   monitoring: 'history log metrics alert problem incident event status figures',
   containers: 'container engine runtime escape daemon/ unit/api unit/shared/base races device terminal plugin clients',

@@ -32,6 +32,7 @@ import type { ControlClient } from '../control-client.ts'
 import type { ApiRoute } from '../route.ts'
 import { ownRoute, type Caller, type RouteCall } from '../own-route.ts'
 import { parseInstant } from './system.ts'
+import { readReply } from './releases.ts'
 
 export interface UserRouteDeps {
   readonly control: ControlClient
@@ -60,7 +61,12 @@ export function userRoutes(deps: UserRouteDeps): readonly ApiRoute[] {
         reference: ctx.params.id,
         version: ctx.query.version,
         reviewed: { values: ctx.query.reviewed ?? [] },
+        stopsTasks: ctx.query.stop,
+        userName: ctx.user && nameOf(ctx.user),
       }),
+    ),
+    ownRoute('POST /users/{id}/plan', ({ params, body, signal }) =>
+      readReply(deps.control.listExcess({ reference: params.id, version: 0, spec: toUserSpec(body) }, signal)),
     ),
     ownRoute('POST /users/{id}/certificate', (ctx) => certify(ctx, deps)),
     ownRoute('DELETE /users/{id}', (ctx) => remove(ctx, deps)),
@@ -123,16 +129,11 @@ async function inspect(ctx: RouteCall<'GET /users/{id}'>, deps: UserRouteDeps): 
   return userToJson(user)
 }
 
-async function put(
-  ctx: RouteCall<'POST /users/create'>,
-  deps: UserRouteDeps,
-  request: Omit<PutUserRequest, 'spec'>,
-): Promise<UserJson> {
-  const { Name, Role, Grants = {}, Limits = {} } = ctx.body
+function toUserSpec({ Name, Role, Grants = {}, Limits = {} }: RouteCall<'POST /users/create'>['body']): UserSpec {
   const grants = GRANT_NAMES.flatMap((name) =>
     Grants[name]?.length ? [[name, { values: Grants[name] }] as const] : [],
   )
-  const spec = UserSpec.create({
+  return UserSpec.create({
     annotations: { name: Name ?? '' },
     role: Role ?? '',
     grants: Object.fromEntries(grants),
@@ -142,6 +143,14 @@ async function put(
     imageBytes: Limits.ImageBytes ?? 0,
     workersOnly: Limits.WorkersOnly || undefined,
   })
+}
+
+async function put(
+  ctx: RouteCall<'POST /users/create'>,
+  deps: UserRouteDeps,
+  request: Omit<PutUserRequest, 'spec'>,
+): Promise<UserJson> {
+  const spec = toUserSpec(ctx.body)
   const { users } = await readAccess(ctx, deps)
   const user = await deps.control.putUser({ ...request, spec }, ctx.signal)
   await deps.settle()

@@ -12,6 +12,7 @@ import { sizeBytes } from '../../shared/base/units.ts'
 import type { Cli, CommandSpec, OptionSpec, OptionValues } from '../command.ts'
 import { binarySize } from '../output/units.ts'
 import { Flags } from '../parse/given-flags.ts'
+import { confirmStops, listExcess, untilStopped } from './revocation.ts'
 
 const badOption = (flag: string, value: unknown, allowed: string): Error =>
   invalidArgument('bad-option', `invalid argument "${String(value)}" for "${flag}": use ${allowed}`)
@@ -56,18 +57,23 @@ export function parseLimits(options: OptionValues, old: NonNullable<UserSpecJson
   }
 }
 
+interface FlagSuffixes {
+  readonly add?: string
+  readonly remove?: string
+}
+
 /**
- * Changes the role, grants and limits of a user or of a stack's account.
+ * Reads a user or a stack's account, and returns the request that changes its role, grants and limits.
  *
  * @param suffixes of the flags that add and remove a grant, as in `--port-add`
  * @throws invalid-argument `bad-option`
  */
-export async function updateGrants(
+async function prepareUpdate(
   cli: Cli,
   name: string,
   options: OptionValues,
-  suffixes: { readonly add?: string; readonly remove?: string },
-): Promise<UserJson> {
+  suffixes: FlagSuffixes,
+) {
   const { Spec, Version } = await cli.client().call('GET /users/{id}', { params: { id: name } })
   const listGiven = (grant: GrantName, suffix: string | undefined): readonly string[] =>
     suffix === undefined ? [] : (listOf(options, GRANTS[grant].flag + suffix) ?? [])
@@ -90,7 +96,12 @@ export async function updateGrants(
     return repeated.map((value) => `${grant}=${value}`)
   })
   const query = { version: Version.Index, reviewed }
-  return cli.client().call('POST /users/{id}/update', { params: { id: name }, body, query })
+  return { params: { id: name }, body, query }
+}
+
+/** Changes a user or a stack's account. @throws the errors of `prepareUpdate` */
+export async function updateGrants(cli: Cli, name: string, options: OptionValues, suffixes: FlagSuffixes): Promise<UserJson> {
+  return await cli.client().call('POST /users/{id}/update', await prepareUpdate(cli, name, options, suffixes))
 }
 
 export function formatGrants({ Spec: { Grants, Limits } }: UserJson, kinds = GRANT_NAMES): readonly string[] {
@@ -121,16 +132,9 @@ function printStackGrants(cli: Cli, account: UserJson): number {
   return 0
 }
 
-async function changeStackGrants(
-  cli: Cli,
-  stack: string,
-  options: OptionValues,
-  verb: 'add' | 'remove',
-): Promise<UserJson> {
-  const account = await updateGrants(cli, STACK_ACCOUNT + stack, options, { [verb]: '' })
-  if (listOf(options, GRANTS.Reach.flag) !== undefined)
-    cli.stderr.write(`Tasks that this affects are now replaced, including databases; see "essaim stack ps ${stack}".\n`)
-  return account
+function announceReplacement(cli: Cli, stack: string, options: OptionValues): void {
+  if (listOf(options, GRANTS.Reach.flag) === undefined) return
+  cli.stderr.write(`Tasks that this affects are now replaced, including databases; see "essaim stack ps ${stack}".\n`)
 }
 
 export const stackGrant: CommandSpec = {
@@ -141,8 +145,9 @@ export const stackGrant: CommandSpec = {
   async run(cli, [stack = ''], options) {
     const isChange = Object.values(options).some((value) => value !== undefined)
     const account = isChange
-      ? await changeStackGrants(cli, stack, options, 'add')
+      ? await updateGrants(cli, STACK_ACCOUNT + stack, options, { add: '' })
       : await cli.client().call('GET /users/{id}', { params: { id: STACK_ACCOUNT + stack } })
+    announceReplacement(cli, stack, options)
     return printStackGrants(cli, account)
   },
 }
@@ -150,9 +155,20 @@ export const stackGrant: CommandSpec = {
 export const stackRevoke: CommandSpec = {
   name: 'revoke',
   arguments: '<stack>',
-  help: 'Take back grants of a stack; only --reach replaces its tasks (Essaim only)',
+  help: 'Take back grants of a stack, and stop the tasks that need them (Essaim only)',
   needsFlags: true,
-  options: STACK_OPTIONS,
-  run: async (cli, [stack = ''], options) =>
-    printStackGrants(cli, await changeStackGrants(cli, stack, options, 'remove')),
+  options: [...STACK_OPTIONS, { flags: '-y, --yes', help: 'Stop these tasks without asking' }],
+  async run(cli, [stack = ''], options) {
+    if (STACK_GRANT_NAMES.every((grant) => listOf(options, GRANTS[grant].flag) === undefined))
+      throw invalidArgument('bad-option', 'name a grant to revoke, such as --port 8080')
+    const { params, body, query } = await prepareUpdate(cli, STACK_ACCOUNT + stack, options, { remove: '' })
+    const excess = await listExcess(cli, { params, body })
+    if (excess.length > 0) await confirmStops(cli, excess, options['yes'] === true)
+    const stop = excess.length > 0 || options['yes'] === true
+    const account = await cli.client().call('POST /users/{id}/update', { params, body, query: { ...query, ...(stop && { stop }) } })
+    if (account.Delegated !== true) announceReplacement(cli, stack, options)
+    printStackGrants(cli, account)
+    if (stop) await untilStopped(cli, { params, body })
+    return 0
+  },
 }

@@ -21,6 +21,7 @@ import { meansWholeService } from '../../shared/service-spec/compose-names.ts'
 const MAX_EXECS = 256
 const READS = ['GET /containers/{id}/json', 'GET /containers/{id}/logs', 'GET /containers/{id}/stats']
 const ENDINGS = ['POST /containers/{id}/stop', 'POST /containers/{id}/kill']
+const STARTS = ['POST /containers/{id}/start', 'POST /containers/{id}/restart']
 const ONLY_FOR_RUNS = ['POST /containers/{id}/attach', 'POST /containers/{id}/resize']
 
 export class TaskContainers {
@@ -36,7 +37,7 @@ export class TaskContainers {
   routes(user: StoredUser, control: ControlClient, route: ApiRoute): readonly ApiRoute[] {
     const key = `${route.method} ${route.path}`
     const find = (ctx: RouteContext, reference: string): Promise<Task> =>
-      control.findContainer({ reference, enters: !READS.includes(key) }, ctx.signal)
+      control.findContainer({ reference, enters: !READS.includes(key), starts: STARTS.includes(key) }, ctx.signal)
     const onTask = async (ctx: RouteContext): Promise<void> => {
       const task = await find(ctx, ctx.params['id'] ?? '')
       if (ONLY_FOR_RUNS.includes(key) && task.oneOff === undefined)

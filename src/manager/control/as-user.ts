@@ -9,6 +9,7 @@ import type { StoredUser, Task } from '../../../proto/gen/objects.ts'
 import { actForStack, ADMIN, authorizeAdminChange, authorizeChange, authorizeEntry } from '../../shared/access/index.ts'
 import {
   authorizeShell,
+  authorizeTaskStart,
   authorizeVariables,
   checkSpecSize,
   claimObject,
@@ -274,7 +275,7 @@ function authorizeWebhook(deployer: Deployer, view: ReadView, { reference }: Web
 }
 
 /** If several tasks match, chooses the lowest slot, and its newest task. */
-function findContainer(deployer: Deployer, view: ReadView, { reference, enters }: FindContainerRequest): Task {
+function findContainer(deployer: Deployer, view: ReadView, { reference, enters, starts }: FindContainerRequest): Task {
   const containerOf = (task: Task): string => task.status?.container?.containerId ?? ''
   const acceptsName = ({ id }: Service): boolean => {
     // The user's view hides the label that marks a delegated stack.
@@ -289,5 +290,6 @@ function findContainer(deployer: Deployer, view: ReadView, { reference, enters }
     throw invalidArgument('container-ambiguous', `Multiple IDs found with provided prefix: ${reference}`)
   // The user sees only a part of the spec of a preview's task.
   if (enters) authorizeEntry(deployer, findTask(view, task.id))
+  if (starts === true) authorizeTaskStart(view, findTask(view, task.id))
   return redactTask(task)
 }

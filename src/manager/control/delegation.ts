@@ -2,7 +2,7 @@
 import { UserSpec, type StoredUser } from '../../../proto/gen/objects.ts'
 import { findAccount, formatOptions, grantsOf, imagesIn, isDelegated } from '../../shared/access/index.ts'
 import { isGrantable, listServiceMisfits, listTaskMisfits, listWideGrants } from '../../shared/access/index.ts'
-import { validateUserSpec, type Grant, type Misfit } from '../../shared/access/index.ts'
+import { describeMisfit, validateUserSpec, type Grant } from '../../shared/access/index.ts'
 import { failedPrecondition } from '../../shared/base/errors.ts'
 import { ownerOf } from '../../shared/base/stack-labels.ts'
 import { canonical, repositoryOf } from '../../shared/syntax/image-reference.ts'
@@ -26,12 +26,6 @@ export function prepareDelegation(view: WriteView, stack: string): string | unde
   throw failedPrecondition(
     'admin-only',
     `cannot delegate ${stack} until a task of ${misfit.service} has stopped or was replaced (see ${tasks}): ${describeMisfit(stack, misfit)}`,
-  )
-}
-
-function describeMisfit(stack: string, { obstacle, missing }: Misfit): string {
-  return (
-    obstacle ?? `it may not ${missing[0]?.action ?? ''} without "essaim stack grant ${stack} ${formatOptions(missing)}"`
   )
 }
 

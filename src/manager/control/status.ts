@@ -9,7 +9,8 @@ import {
   type Task,
 } from '../../../proto/gen/objects.ts'
 import type { ProblemList, ProblemsRequest, SecretValues } from '../../../proto/gen/status.ts'
-import { findAccount, formatOptions, grantsOf, listMisfits } from '../../shared/access/index.ts'
+import { formatOptions, grantsOf, isStackAccount, listMisfits } from '../../shared/access/index.ts'
+import { containerName } from '../../shared/service-spec/templates.ts'
 import type { Clock } from '../../shared/base/clock.ts'
 import { readDate } from '../../shared/base/dates.ts'
 import { alreadyExists, notFound, resourceExhausted } from '../../shared/base/errors.ts'
@@ -26,8 +27,9 @@ import {
   type MissingBuilder,
   type StatusFacts,
   type CheckedService,
-  type UndecidedStack,
   type WaitingStart,
+  type ExceedingStack,
+  type OrphanedRun,
   listStoppedServices,
 } from '../../shared/problems/index.ts'
 import { certificateStates } from '../acme/index.ts'
@@ -52,6 +54,7 @@ import { listOnlyCopies } from '../volumes/status.ts'
 import { listAllCredentials } from './credentials.ts'
 import { listCrowdedServices } from './crowded-services.ts'
 import { listSecretLines } from './redact.ts'
+import { groupActiveTasks, listOffenders, listOrphanedRuns } from './revocation.ts'
 
 interface StatusComponents {
   readonly store: Store
@@ -164,7 +167,8 @@ function collectFacts(view: ReadView, components: StatusComponents, request: Pro
     crowdedServices: listCrowdedServices(view, services),
     exposedServices: listExposedServices(view, services),
     exposedPorts: listUnacceptedPorts(view),
-    undecidedStacks: listUndecidedStacks(view),
+    exceedingStacks: listExceedingStacks(view),
+    orphanedRuns: describeOrphanedRuns(view),
     unreviewedGrants: listUnreviewedGrants(view),
     networks: [...view.list('network')],
     volumes: [...view.list('volume')],
@@ -186,16 +190,26 @@ function collectFacts(view: ReadView, components: StatusComponents, request: Pro
   }
 }
 
-function listUndecidedStacks(view: ReadView): readonly UndecidedStack[] {
-  const marked = [...view.list('user')].filter(({ undecided }) => undecided).flatMap((each) => grantsOf(each, 'Stacks'))
-  return marked.flatMap((stack) => {
-    const account = findAccount(view, stack)
-    const misfits = listMisfits(view, account)
+function listExceedingStacks(view: ReadView): readonly ExceedingStack[] {
+  const accounts = [...view.list('user')].filter(isStackAccount)
+  const active = accounts.length === 0 ? new Map<string, never>() : groupActiveTasks(view)
+  return accounts.flatMap((account) => {
+    const [stack = ''] = grantsOf(account, 'Stacks')
+    const locking = account.undecided === true ? listMisfits(view, account) : []
+    const misfits = [...locking, ...listOffenders(view, account, active).map(({ misfit }) => misfit)]
     if (misfits.length === 0) return []
     const services = [...new Set(misfits.map(({ service }) => service))]
     const isGrantable = misfits.every(({ obstacle }) => obstacle === undefined)
-    return { stack, services, options: isGrantable ? formatOptions(misfits.flatMap(({ missing }) => missing)) : '' }
+    const options = isGrantable ? formatOptions(misfits.flatMap(({ missing }) => missing)) : ''
+    return { stack, services, options, isLocked: locking.length > 0 }
   })
+}
+
+function describeOrphanedRuns(view: ReadView): readonly OrphanedRun[] {
+  return listOrphanedRuns(view).map((task) => ({
+    stack: ownerOf(task.serviceAnnotations?.labels),
+    name: containerName(task),
+  }))
 }
 
 /** The tasks of a job may end as they have begun. */

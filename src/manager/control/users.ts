@@ -10,6 +10,7 @@ import { isDelegated, isStackAccount, listMisfits, mayDeploy, nameOf } from '../
 import { listGrants, refusal, validateUserSpec } from '../../shared/access/index.ts'
 import { STACK_ACCOUNT } from '../../shared/api-types/users.ts'
 import { failedPrecondition, notImplemented } from '../../shared/base/errors.ts'
+import { REVOCATION_LEVEL } from '../../shared/base/feature-level.ts'
 import { newClusterObjectId } from '../../shared/base/ids.ts'
 import { createRoot } from '../ca/authority.ts'
 import { requireSafeDnsCommand } from '../dns-command.ts'
@@ -25,6 +26,7 @@ import { badField, missing, nameTaken } from './refusals.ts'
 import type { CallContext } from '../rpc/contract.ts'
 import { markDelegated, nextRevision, putStackAccount } from '../stack-accounts.ts'
 import { prepareDelegation } from './delegation.ts'
+import { endRunsOf, listExcess, losesGrant, stopOffenders } from './revocation.ts'
 import { moveOffManagers } from './workers-only.ts'
 import { listStackContents } from './stack-contents.ts'
 
@@ -57,19 +59,27 @@ export function userHandlers(parts: ControlParts) {
         return { ...findAccount(view, stack), delegated: isDelegated(view, stack) }
       }),
 
+    async listExcess({ reference, spec }: PutUserRequest): Promise<ReleaseReply> {
+      validateUserSpec(spec)
+      const stack = requireStackOf(reference, spec)
+      return store.view((view) => ({ json: JSON.stringify(listExcess(view, { ...findAccount(view, stack), spec })) }))
+    },
+
     listStackContents: async ({ reference }: GetRequest): Promise<ReleaseReply> =>
       store.view((view) => ({ json: JSON.stringify(listStackContents(view, reference)) })),
 
     removeUser: (request: RemoveAccessRequest): Promise<RemovedAccess> =>
       store.update((view) => {
-        const { id } = findUser(view, request.reference)
+        const user = findUser(view, request.reference)
+        const { id } = user
         const caller = findCaller(view, request.caller, systemClock.wallMs())
-        const made = listDependents(view, { id, userId: id }, request, caller).filter(({ user }) => user.id !== id)
+        const made = listDependents(view, { id, userId: id }, request, caller).filter((each) => each.user.id !== id)
         removeCredentials(view, made)
         view.remove('user', id)
+        endRunsOf(view, user)
         changeSettings(view)
         return { descriptions: made.map(describeCredential) }
-      }),
+      }, undefined, LARGE_TRANSACTION),
 
     findContainer: (): Promise<Task> => Promise.reject(notImplemented('only-for-users', 'see as-user.ts')),
   }
@@ -100,6 +110,7 @@ async function putUser(parts: ControlParts, { reference, version, spec }: PutUse
     requireSpecSeen(current.meta, version)
     if (nameOf(current) !== name) throw badField('Name', 'users cannot be renamed')
     view.update('user', { ...current, spec })
+    endRunsOf(view, current)
     if (current.spec?.role === 'admin' && spec.role !== 'admin') endLinksOf(view, current.id)
   }
   await store.update(write, undefined, LARGE_TRANSACTION)
@@ -113,33 +124,51 @@ const refuseGitAdmin = (stack: string): Error =>
     `cannot delegate ${stack}, whose commits have an admin's permissions; first run "essaim stack update --git-admin=false ${stack}"`,
   )
 
+/** @throws invalid-argument unless the spec is that of the stack's account which the reference names */
+function requireStackOf(reference: string, spec: UserSpec): string {
+  if (reference !== nameOf({ spec }) || !reference.startsWith(STACK_ACCOUNT))
+    throw badField('Name', `names that start with "${STACK_ACCOUNT}" are for the grants of stacks`)
+  return reference.slice(STACK_ACCOUNT.length)
+}
+
 async function grantToStack(parts: ControlParts, request: PutUserRequest): Promise<StoredUser> {
-  const { reference, version, spec, reviewed } = request
+  const { reference, version, spec, reviewed, stopsTasks, userName = '' } = request
   validateUserSpec(spec)
-  const id = nameOf({ spec })
-  if (reference !== id) throw badField('Name', `names that start with "${STACK_ACCOUNT}" are for the grants of stacks`)
-  const stack = id.slice(STACK_ACCOUNT.length)
-  await parts.store.update((view) => {
+  const stack = requireStackOf(reference, spec)
+  const write = (view: WriteView): void => {
     const source = findPreviewSource(view, stack)
     if (source)
       throw badField('Name', `${stack} is a preview; it has the registries, images and limits of ${source.id}`)
     const before = findAccount(view, stack)
     if (before.meta !== undefined || version !== 0) requireSpecSeen(before.meta, version)
-    const differs = formatReach(before.spec) !== formatReach(spec)
-    if (differs) requireChangeable(view, stack)
-    const grants = listGrants({ ...before, spec })
+    const after = { ...before, spec }
+    const level = view.cluster()?.featureLevel ?? 0
+    const grants = listGrants(after)
     requireSafeDnsCommand(view.cluster()?.http?.acme?.dnsProvider, grants)
-    const undecided = before.undecided === true && listMisfits(view, { ...before, spec }).length > 0
-    const account = { ...before, spec, undecided: undecided || undefined }
+
+    const isRevocation = losesGrant(before, after) && isDelegated(view, stack)
+    // A deployer's release must not delay a revocation, which needs no update.
+    const needsUpdate = changesReach(before, after, isRevocation)
+    if (needsUpdate) requireChangeable(view, stack)
+    if (isRevocation) stopOffenders(view, after, stopsTasks === true ? userName : undefined)
+    const undecided = before.undecided === true && listMisfits(view, after).length > 0
+    const hasRevoked = before.hasRevoked === true || (isRevocation && level >= REVOCATION_LEVEL)
+    const account = { ...after, undecided: undecided || undefined, hasRevoked: hasRevoked || undefined }
     putStackAccount(view, withoutReviewed(account, reviewed?.values ?? []))
-    if (differs) markOutdatedServices(view, stack)
-  })
+    if (needsUpdate) markOutdatedServices(view, stack)
+  }
+  await parts.store.update(write, undefined, LARGE_TRANSACTION)
   await updateOutdatedServices(parts.store, stack)
   await moveOffManagers(parts, stack)
   return parts.store.view((view) => ({ ...findAccount(view, stack), delegated: isDelegated(view, stack) }))
 }
 
-const formatReach = (spec: UserSpec | undefined): string => spec?.grants['Reach']?.values.join() ?? ''
+/** Returns whether the tasks may reach other destinations now. A revocation itself ends those that reach too many. */
+function changesReach(before: StoredUser, after: StoredUser, isRevocation: boolean): boolean {
+  const earlier = new Set(grantsOf(before, 'Reach'))
+  const granted = new Set(grantsOf(after, 'Reach'))
+  return !granted.isSubsetOf(earlier) || (!isRevocation && !earlier.isSubsetOf(granted))
+}
 
 /**
  * An id prefix is not accepted: a typo must not give another user's permissions to somebody.

@@ -9,6 +9,7 @@ import {
 } from '../../../proto/gen/objects.ts'
 import type { TaskCause } from '../../shared/causes/tasks.ts'
 import type { WriteView } from '../store/index.ts'
+import { preventRevokedStart } from '../task-rules/grants.ts'
 import { isServing } from '../task-rules/task-life.ts'
 import { withStopOrder } from '../task-rules/stops.ts'
 import { writeService } from '../service-versions.ts'
@@ -58,6 +59,7 @@ const EXECUTORS: Executors = {
     const followsCrashLoop = replaced !== undefined && needsFreshContainer(replaced) && hasExitsLevel(view)
     const rules = { ...(supervision && { supervision }), ...(followsCrashLoop && { followsCrashLoop }) }
     view.create('task', withJoining(view, { ...task, ...rules }))
+    preventRevokedStart(view, task.id)
   },
   supervise(view, { taskId, rules }) {
     changeTask(view, taskId, (task) => ({ ...task, ...rules }))
@@ -70,6 +72,7 @@ const EXECUTORS: Executors = {
       if (state === TaskState.RUNNING) return withJoining(view, { ...changed, stop: undefined })
       return { ...changed, handover: undefined }
     })
+    preventRevokedStart(view, taskId)
   },
   halt(view, { taskId, order, nowMs }) {
     changeTask(view, taskId, (task) => ({

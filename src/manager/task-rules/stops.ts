@@ -4,6 +4,7 @@ import { BOOT_IDS_LEVEL } from '../../shared/base/feature-level.ts'
 import { findStopOrder, isStoppedTask, toSlotKey, staysStopped } from '../../shared/service-spec/stops.ts'
 import type { ReadView, WriteView } from '../store/index.ts'
 import { staysFinished, withFurtherRuns } from './exit-marks.ts'
+import { mayUserStart } from './grants.ts'
 import { maybeRevive } from './revival.ts'
 import { isDead, isLost, mayRun, shouldRun, stateOf } from './task-life.ts'
 
@@ -72,6 +73,10 @@ export function recordLocalOrder(view: WriteView, taskId: string, order: LocalOr
   const service = task && view.get('service', task.serviceId)
   if (task?.supervision === undefined || service === undefined || order.number <= (task.recordedOrder ?? 0)) return
   const acknowledged = { ...task, recordedOrder: order.number }
+  if (!order.isStop && !mayUserStart(view, task)) {
+    view.update('task', acknowledged)
+    return
+  }
   // The node of a task that has ended hears of no `stack stop`, so its start may be the older command.
   const mayRevive = !order.isStop && isDead(task) && findStopOrder(service, toSlotKey(task)) === undefined
   if (mayRevive && maybeRevive(view, acknowledged)) {

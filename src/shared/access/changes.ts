@@ -7,8 +7,9 @@ import { actForStack, findAdminsAccess } from './delegation.ts'
 import { checkLabelSize, checkObjectCount, checkPayloadSize } from './limits.ts'
 import { authorizeLabels, authorizeName } from './names.ts'
 import { refusal } from './refusals.ts'
-import { authorizeService, keepAdminSettings } from './services.ts'
+import { authorizeService, keepAdminSettings, startsSameTasks } from './services.ts'
 import { isSame } from './specs.ts'
+import { authorizeServiceStart } from './starts.ts'
 import { mayDeploy, nameOf, stackOwning, type Annotated, type Deployer, type WholeStore } from './users.ts'
 
 /** A write to one object. `before` is undefined for a creation, and `after` is undefined for a removal. */
@@ -83,6 +84,8 @@ function authorizeStackObject(caller: Deployer, { kind, before, after }: StoreWr
   }
   if (kind === 'service') {
     authorizeService(deployer, before as Service | undefined, after as Service)
+    if (startsSameTasks(before as Service | undefined, after as Service))
+      authorizeServiceStart(deployer.facts, after as Service)
     return
   }
   checkLabelSize(deployer, after)

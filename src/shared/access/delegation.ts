@@ -7,7 +7,7 @@ import { ownerOf } from '../base/stack-labels.ts'
 import { findAccount, isDelegated } from './accounts.ts'
 import { claimMounts, confineService } from './claims.ts'
 import { authorizeHostGateway } from './containment.ts'
-import { refusal } from './refusals.ts'
+import { formatOptions, refusal } from './refusals.ts'
 import { authorizeSpec } from './services.ts'
 import { authorizeShell, containerIn } from './tasks.ts'
 import { mayDeploy, nameOf, stackOwning, type Deployer, type MissingGrant, type WholeStore } from './users.ts'
@@ -63,6 +63,12 @@ export function listServiceMisfits(facts: WholeStore, account: StoredUser): read
   })
 }
 
+/** Checks the present spec of a service as its next write would. Returns undefined if it fits. */
+export function findServiceMisfit(facts: WholeStore, account: StoredUser, service: Service): Misfit | undefined {
+  const { spec } = service
+  return spec && findMisfit(facts, account, nameOf(service), (admin) => authorizeVersion(admin, service, spec))
+}
+
 function authorizeVersion(deployer: Deployer, service: Service, spec: ServiceSpec): void {
   const stored = { ...service, spec }
   authorizeHostGateway(deployer, spec)
@@ -80,10 +86,18 @@ export function listTaskMisfits(facts: WholeStore, account: StoredUser): readonl
   )
   // Replicas have equal specs, so it is enough to check one of them.
   const distinct = new Map(tasks.map((task) => [JSON.stringify([task.serviceAnnotations, task.spec]), task]))
-  return [...distinct.values()].flatMap((task) => {
-    const service = task.serviceAnnotations?.name ?? ''
-    return findMisfit(facts, account, service, (admin) => authorizeTask(admin, task)) ?? []
-  })
+  return [...distinct.values()].flatMap((task) => findTaskMisfit(facts, account, task) ?? [])
+}
+
+/** Checks the spec of one task. Returns undefined if it fits. */
+export const findTaskMisfit = (facts: WholeStore, account: StoredUser, task: Task): Misfit | undefined =>
+  findMisfit(facts, account, task.serviceAnnotations?.name ?? '', (admin) => authorizeTask(admin, task))
+
+/** Returns why the stack cannot have the misfit, with the command that would allow it. */
+export function describeMisfit(stack: string, { obstacle, missing }: Misfit): string {
+  return (
+    obstacle ?? `it may not ${missing[0]?.action ?? ''} without "essaim stack grant ${stack} ${formatOptions(missing)}"`
+  )
 }
 
 function isLive({ status, desiredState, nodeId }: Task): boolean {

@@ -1,13 +1,14 @@
 /** Authorises access to a stack's tasks through `exec`, `cp`, `port-forward` and `stack run`. */
 import type { Task } from '../../../proto/gen/objects.ts'
+import { hasCode } from '../base/errors.ts'
 import { ownerOf } from '../base/stack-labels.ts'
-import { findAccount } from './accounts.ts'
+import { findAccount, findDeployer } from './accounts.ts'
 import { claimMounts } from './claims.ts'
 import { actForStack } from './delegation.ts'
 import { checkResourceLimits, toSingleReplica } from './limits.ts'
 import { refusal } from './refusals.ts'
 import { authorizeShell, containerIn, authorizeMountedVolumes } from './tasks.ts'
-import { mayDeploy, type Deployer } from './users.ts'
+import { mayDeploy, nameOf, roleOf, type Deployer, type WholeStore } from './users.ts'
 
 /**
  * Authorises a user to enter the tasks of one of its stacks, or of their previews. Returns the context with the account
@@ -41,6 +42,25 @@ export function authorizeEntry(deployer: Deployer, task: Task): void {
   const permissions = requireTaskPermissions(deployer, task)
   authorizeShell(permissions, task)
   authorizeMountedVolumes(permissions, task, containerIn(task.spec)?.mounts ?? [])
+}
+
+/** Returns whether the user of a run still exists, and may still enter its stack. A run of the local socket has none. */
+export function mayKeepRun(facts: WholeStore, task: Task): boolean {
+  const { userId = '', userName = '' } = task.oneOff ?? {}
+  if (userId === '' && userName === '') return true
+  // The calls of an admin carry no id.
+  const id = userId || [...facts.list('user')].find((each) => nameOf(each) === userName)?.id
+  const user = id === undefined ? undefined : findDeployer(facts, id)
+  if (user === undefined) return false
+  if (roleOf(user) === 'admin') return true
+  try {
+    // `isAdmin` leaves out the checks that only postpone a deployer's requests.
+    requireTaskPermissions({ user, facts, images: [], isAdmin: true }, task)
+    return true
+  } catch (error) {
+    if (hasCode(error, 'not-granted')) return false
+    throw error
+  }
 }
 
 function requireTaskPermissions(deployer: Deployer, { serviceAnnotations }: Task): Deployer {

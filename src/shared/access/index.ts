@@ -8,6 +8,7 @@
  *    inside its transaction. They see the object as it would be stored, so the same rules apply to every caller, route,
  *    API version and rollback.
  * 4. `authorizeEntry` authorises `exec`, `cp`, `port-forward` and `stack run`, based on the task's spec and volumes.
+ * 5. `authorizeServiceStart` and `authorizeTaskStart` check a start that changes no spec.
  *
  * Everything is denied by default: kinds of objects, fields of a service (see `safeRow` in `src/shared/service-spec`),
  * and labels that the cluster acts on. docs/design/access.md explains the rules.
@@ -21,7 +22,9 @@ export { credentialOfKey, DEFAULT_KEY_LIFE_MS, describeCredential, isLasting, li
 export { DEFAULT_RENEWABLE_MS, isInForce, toKeyId, withoutCredentials, type HeldCredential } from './credentials.ts'
 export {
   actForStack,
+  describeMisfit,
   findAdminsAccess,
+  findServiceMisfit,
   listMisfits,
   listServiceMisfits,
   listTaskMisfits,
@@ -37,11 +40,12 @@ export {
   listBackedUpNodes,
 } from './restores.ts'
 export { listGrantedHosts } from './routes.ts'
-export { claimOneOff, authorizeEntry, authorizeOneOff, requireEntryPermissions } from './entry.ts'
+export { claimOneOff, authorizeEntry, mayKeepRun, authorizeOneOff, requireEntryPermissions } from './entry.ts'
 export { checkResourceLimits, checkSpecSize, checkVolumeLimit } from './limits.ts'
 export { findPrefix, listKnownStacks } from './names.ts'
 export { keepAdminSettings } from './services.ts'
 export { isScaling, withConstraintOf } from './specs.ts'
+export { authorizeServiceStart, authorizeTaskStart, findTaskExcess } from './starts.ts'
 export { containerIn, imagesIn, authorizeShell, authorizeVolumeSource } from './tasks.ts'
 export { deriveAccount, hasOwnGrants, withoutOwnGrants } from './upgrade.ts'
 export {

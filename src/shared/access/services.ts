@@ -21,9 +21,20 @@ const KEEP_LABEL = 'essaim.backup.keep'
 /** A deployer may not change these labels. Otherwise a stolen key could delete the old backups within minutes. */
 const RETENTION_LABELS = [KEEP_LABEL, 'essaim.backup.schedule']
 
-/** Returns whether a write gives the service no new code, data or privileges, so that it need not fit the grants. */
+/**
+ * Returns whether a write gives the service no new code, data or privileges, so that it need not fit the grants
+ * unless it starts tasks.
+ */
 export const keepsTasks = ({ isAdmin }: Deployer, before: ServiceSpec | undefined, after: ServiceSpec): boolean =>
   isAdmin === true ? hasSameTasks(before, after) : isScaling(before, after)
+
+/** Returns whether a write starts tasks without changing them: it adds replicas, is forced, or runs a job again. */
+export function startsSameTasks(before: Service | undefined, after: Service): boolean {
+  if (before === undefined || after.spec === undefined || !hasSameTasks(before.spec, after.spec)) return false
+  const isForced = before.spec?.task?.forceUpdate !== after.spec.task?.forceUpdate
+  const runsAgain = before.jobStatus?.iteration !== after.jobStatus?.iteration
+  return isForced || runsAgain || replicasOf(after) > replicasOf(before)
+}
 
 /**
  * Authorises the creation or update of a service. One error names all the grants that it lacks.

@@ -40,6 +40,9 @@ export const UNVERIFIED_SERVICES_LEVEL = 12
 /** From this level on, a run records the name of its user. Earlier managers would drop it. */
 export const RUN_USERS_LEVEL = 12
 
+/** From this level on, a stack's account records that it has lost a grant. Earlier managers would drop that. */
+export const REVOCATION_LEVEL = 12
+
 /**
  * Checks that the cluster supports a feature. Code that sends a request to the leader may have to call this too: a
  * leader with an earlier build does not know the feature, and would drop it instead of refusing it.

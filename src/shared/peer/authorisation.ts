@@ -196,6 +196,7 @@ const CONTROL_CALLS: Readonly<Record<string, Readonly<Record<string, MethodRule>
     GetAccess: reading(CONTROL),
     UpdateApi: CONTROL,
     PutUser: CONTROL,
+    ListExcess: reading(CONTROL),
     ListStackContents: reading(CONTROL),
     GetStackAccount: forUsers(reading(CONTROL)),
     RemoveUser: CONTROL,

@@ -37,7 +37,8 @@ export interface StatusFacts extends ProblemsRequest {
   readonly crowdedServices?: readonly CrowdedService[]
   /** Those that nobody has accepted. */
   readonly exposedPorts?: readonly ExposedPort[]
-  readonly undecidedStacks?: readonly UndecidedStack[]
+  readonly exceedingStacks?: readonly ExceedingStack[]
+  readonly orphanedRuns?: readonly OrphanedRun[]
   readonly unreviewedGrants?: readonly UnreviewedGrant[]
   readonly networks: readonly Network[]
   readonly volumes: readonly Volume[]
@@ -79,12 +80,21 @@ export interface ExposedPort {
   readonly router: string | undefined
 }
 
-/** A delegated stack that has exceeded its grants since an upgrade. */
-export interface UndecidedStack {
+/** A delegated stack whose services or runs exceed its grants, usually since an upgrade or a restore. */
+export interface ExceedingStack {
   readonly stack: string
   readonly services: readonly string[]
   /** The options of `essaim stack grant` that would make it fit, or '' if it needs more than grants allow. */
   readonly options: string
+  /** Its deployers can change nothing until it fits. */
+  readonly isLocked: boolean
+}
+
+/** A run whose user was removed, or has lost the stack, before an upgrade. */
+export interface OrphanedRun {
+  readonly stack: string
+  /** The name of its container. */
+  readonly name: string
 }
 
 /** A wide grant that version 0.4 may have added without asking an admin. */

@@ -1,14 +1,26 @@
 /** Finds delegated stacks that exceed their grants, and grants that need a review. */
-import type { UndecidedStack, UnreviewedGrant } from './facts.ts'
+import type { ExceedingStack, OrphanedRun, UnreviewedGrant } from './facts.ts'
 import { CLUSTER, createFinding, type ProblemFinding } from './finding.ts'
 
-export function toGrantsProblem({ stack, services, options }: UndecidedStack): ProblemFinding {
+export function toGrantsProblem({ stack, services, options, isLocked }: ExceedingStack): ProblemFinding {
   const fix = options === '' ? 'move these services to another stack' : `run "essaim stack grant ${stack} ${options}"`
+  const stop = `stop them with "essaim stack stop ${stack} SERVICE", or a one-off command with "docker stop"`
   return createFinding('exceeds-grants', `grants/${stack}`, {
     subject: { type: 'stack', id: '', name: stack, stack },
-    message: `Only admins can change the delegated stack ${stack}, because these services exceed its grants`,
+    message: isLocked
+      ? `Only admins can change the delegated stack ${stack}, because these services exceed its grants`
+      : `Tasks of these services exceed the grants of the delegated stack ${stack}`,
     detail: services.join(', '),
-    advice: `It keeps running. An admin must ${fix}`,
+    advice: isLocked ? `It keeps running. An admin must ${fix}` : `If they should run, an admin must ${fix}. Otherwise ${stop}`,
+  })
+}
+
+export function toOrphanedRunProblem({ stack, name }: OrphanedRun): ProblemFinding {
+  return createFinding('exceeds-grants', `grants/${stack}/${name}`, {
+    subject: { type: 'stack', id: '', name: stack, stack },
+    message: `A one-off command still runs in ${stack}, although its user has lost the access to that stack`,
+    detail: name,
+    advice: `An admin can stop it with "docker stop ${name}"`,
   })
 }
 

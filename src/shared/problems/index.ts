@@ -14,7 +14,7 @@ import { findContainmentProblems } from './containment.ts'
 import type { StatusFacts } from './facts.ts'
 import { createFinding, type ProblemFinding } from './finding.ts'
 import { findGitProblem } from './git.ts'
-import { toGrantsProblem, toReviewProblem } from './grants.ts'
+import { toGrantsProblem, toOrphanedRunProblem, toReviewProblem } from './grants.ts'
 import { findCertificateProblems, findRouteProblems } from './http.ts'
 import { findStopProblem, withoutStoppedSlots } from './stops.ts'
 import { findKeyProblems, findRootProblems } from './keys.ts'
@@ -38,7 +38,8 @@ export type {
   GitFacts,
   MissingBuilder,
   RouteConflict,
-  UndecidedStack,
+  ExceedingStack,
+  OrphanedRun,
   UnreviewedGrant,
   WaitingStart,
 } from './facts.ts'
@@ -67,7 +68,8 @@ export function findProblems(facts: StatusFacts): readonly Problem[] {
     ...findStrainProblems(facts),
     ...findContainmentProblems(facts),
     ...findPortProblems(facts),
-    ...(facts.undecidedStacks ?? []).map(toGrantsProblem),
+    ...(facts.exceedingStacks ?? []).map(toGrantsProblem),
+    ...(facts.orphanedRuns ?? []).map(toOrphanedRunProblem),
     ...(facts.unreviewedGrants ?? []).map(toReviewProblem),
     ...findReleaseProblems(facts),
     ...repositories.flatMap((repository) => findGitProblem(repository) ?? []),

@@ -136,7 +136,11 @@ export class TaskRunner {
   /** Applies a newer version of the task. A changed desired state also interrupts a running step. */
   update(task: Task): void {
     const becomesSupervised = this.#task.supervision === undefined && task.supervision !== undefined
+    const hasNewTimeout = task.stopTimeoutSeconds !== this.#task.stopTimeoutSeconds
     this.#task = task
+    // A revoked grant must not wait for a grace period that has begun already.
+    if (hasNewTimeout && task.stopTimeoutSeconds !== undefined && ['shutdown', 'halt'].includes(this.#step))
+      void bestEffort('shorten the grace period of a task', () => this.#controller.shutdown(this.#closed.signal))
     if (countRevivals(task.status) > countRevivals(this.#status)) this.#status = newest(task.status, this.#status)
     // A cluster that is restored from a backup must not get the order a second time.
     const isOrderRecorded = this.#status.localOrder !== undefined && this.#replica.pendingOrder === undefined

@@ -81,6 +81,8 @@ function EditGrants({ account }: { readonly account: UserJson | undefined }) {
       removed: old.filter((each) => !requested.includes(each)),
     }
   })
+  const [stop, setStop] = useState(false)
+  const revokes = changes.some(({ removed }) => removed.length > 0)
   const save = async (): Promise<void> => {
     const params = { id: STACK_ACCOUNT + form.stack }
     const { Spec, Version } = await api.call('GET /users/{id}', { params })
@@ -92,7 +94,7 @@ function EditGrants({ account }: { readonly account: UserJson | undefined }) {
         ] as const,
     )
     const body = { ...Spec, Grants: { ...Spec.Grants, ...Object.fromEntries(lists) } }
-    await api.call('POST /users/{id}/update', { params, body, query: { version: Version.Index } })
+    await api.call('POST /users/{id}/update', { params, body, query: { version: Version.Index, stop } })
   }
   const commands = (
     [
@@ -103,7 +105,8 @@ function EditGrants({ account }: { readonly account: UserJson | undefined }) {
     const flags = changes.flatMap((change) =>
       toFlags(`--${GRANTS[change.name].flag}`, ...change[list].map((each) => `'${each}'`)),
     )
-    return flags.length > 0 ? `essaim stack ${verb} ${flags.join(' ')} ${form.stack || 'STACK'}` : []
+    const consent = verb === 'revoke' && stop ? '--yes ' : ''
+    return flags.length > 0 ? `essaim stack ${verb} ${consent}${flags.join(' ')} ${form.stack || 'STACK'}` : []
   })
   return (
     <ActionDialog
@@ -124,6 +127,12 @@ function EditGrants({ account }: { readonly account: UserJson | undefined }) {
       >
         <input {...bind('Ports')} />
       </Field>
+      {revokes && (
+        <label class="row">
+          <input type="checkbox" checked={stop} onChange={({ currentTarget }) => setStop(currentTarget.checked)} />
+          Stop the services that exceed the new grants. Without this, saving names them, and changes nothing.
+        </label>
+      )}
     </ActionDialog>
   )
 }

@@ -7,7 +7,9 @@ import {
   ADMIN,
   authorizeEntry,
   authorizeOneOff,
+  authorizeTaskStart,
   checkSpecSize,
+  findAdminsAccess,
   requireEntryPermissions,
   withConstraintOf,
   type Deployer,
@@ -23,10 +25,11 @@ import { validateServiceSpec } from '../../control/validate/service.ts'
 import type { CallContext } from '../../rpc/contract.ts'
 import type { OneOffTask } from '../../service-state.ts'
 import type { ReadView, Store, WriteView } from '../../store/index.ts'
+import { endRun, isEnding } from '../../task-rules/runs.ts'
 import { planOnDraft, type ReleaseHandlerParts } from '../releases/handlers.ts'
 import { requireConsent } from '../releases/planning/consent.ts'
 import { toEarlierTask } from './earlier-data.ts'
-import { endRun, findOneOffTask, isEnding, removeOneOffTask } from './loop.ts'
+import { findOneOffTask, removeOneOffTask } from './loop.ts'
 import { findModel, type PlannedRun } from './model.ts'
 import { describeRun, stackOfTask } from './status.ts'
 import { toCommandTask } from './tasks.ts'
@@ -131,7 +134,7 @@ function createRun({ store, random }: RunParts, view: WriteView, request: Planne
   const { stack } = request
   const deployer = findCaller(view, call)
   // Authorise first, because the other errors reveal the names of the stack's services.
-  const account = deployer && requireEntryPermissions(deployer, stack).user
+  const account = (deployer ? requireEntryPermissions(deployer, stack) : findAdminsAccess(view, stack))?.user
   const model = findModel({ view, stack }, request)
   const identity = { id: newClusterObjectId(random), userId: callerIdOf(call), nowMs: store.clock.wallMs() }
   const sources = request.earlier && listSources(view, { ...request.earlier, deployerId: deployer?.user.id })
@@ -143,8 +146,10 @@ function createRun({ store, random }: RunParts, view: WriteView, request: Planne
   if (deployer) checkSpecSize(deployer, asked)
   validateServiceSpec(asked)
   const confined = account ? withConstraintOf(account, asked) : asked
-  const task = deployer ? claimOneOff(deployer, { ...requested, spec: confined.task }) : requested
+  const placed = { ...requested, spec: confined.task }
+  const task = deployer ? claimOneOff(deployer, placed) : placed
   if (deployer) authorizeOneOff(deployer, task)
+  authorizeTaskStart(view, task)
   view.create('task', task)
   return task
 }

@@ -6,6 +6,7 @@ import { hasRunEnded } from '../../../shared/service-spec/runs.ts'
 import { RoundLoop, type Cleanup } from '../../round-loop.ts'
 import { listStoredRuns, type OneOffTask } from '../../service-state.ts'
 import type { Change, ReadView, Store, WriteView } from '../../store/index.ts'
+import { endRun, isEnding } from '../../task-rules/runs.ts'
 import { newestFirst } from '../../task-rules/task-life.ts'
 import { findEndReason, findRemoval, stackOfTask } from './status.ts'
 
@@ -85,14 +86,6 @@ const updatedAtMs = ({ meta }: Task): number => meta?.updatedAtMs ?? 0
 
 const lastEndedFirst = (left: Task, right: Task): number =>
   updatedAtMs(right) - updatedAtMs(left) || newestFirst(left, right)
-
-/** Returns true if the run has ended, or the cluster is stopping it. */
-export const isEnding = (task: OneOffTask): boolean => task.oneOff.endReason !== '' || hasRunEnded(task)
-
-/** Stops a run, which then counts as failed. Its client and the lists show the reason. */
-export function endRun(view: WriteView, task: OneOffTask, endReason: string): void {
-  view.update('task', { ...task, desiredState: TaskState.SHUTDOWN, oneOff: { ...task.oneOff, endReason } })
-}
 
 /** Returns whether a task stays although it has no client. */
 export function outlivesClient(view: ReadView, task: OneOffTask, nowMs: number): boolean {

@@ -7,7 +7,7 @@ import {
   type StopOrder,
 } from '../../../../proto/gen/objects.ts'
 import type { StackActionRequest } from '../../../../proto/gen/stops.ts'
-import { nameOf } from '../../../shared/access/index.ts'
+import { authorizeServiceStart, nameOf } from '../../../shared/access/index.ts'
 import type { StackAction } from '../../../shared/api-types/stops.ts'
 import { failedPrecondition } from '../../../shared/base/errors.ts'
 import { staysStopped } from '../../../shared/service-spec/stops.ts'
@@ -73,6 +73,7 @@ export function planCommand(
   const services = candidates.filter((service) => !lacksConsent(service))
   const unrepeated = candidates.filter(lacksConsent).map(nameOf).sort()
   if (action !== 'start') for (const service of services) requireLastingData(view, service)
+  if (action !== 'stop') for (const service of services) authorizeServiceStart(view, service)
   const order = { id, timeoutSeconds, isRestart: action === 'restart' }
   return { action, isDown, order, user, names: services.map(nameOf).sort(), dependencies, unrepeated }
 }

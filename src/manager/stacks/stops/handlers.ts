@@ -2,7 +2,7 @@
 import type { GetRequest } from '../../../../proto/gen/control.ts'
 import type { ReleaseReply } from '../../../../proto/gen/releases.ts'
 import type { StackActionReply, StackActionRequest } from '../../../../proto/gen/stops.ts'
-import { requireEntryPermissions } from '../../../shared/access/index.ts'
+import { authorizeServiceStart, requireEntryPermissions } from '../../../shared/access/index.ts'
 import type { StackAction } from '../../../shared/api-types/stops.ts'
 import { notFound } from '../../../shared/base/errors.ts'
 import { newClusterObjectId } from '../../../shared/base/ids.ts'
@@ -36,7 +36,10 @@ export function stopHandlers({ store, random }: { readonly store: Store; readonl
         requireAllowed(view, stack, call)
         requireChangeable(view, stack)
         const service = findService(view, stack, name)
-        if (service !== undefined) recordCommand(view, command, service)
+        if (service === undefined) return
+        // A grant may have been revoked since the plan.
+        if (action !== 'stop') authorizeServiceStart(view, service)
+        recordCommand(view, command, service)
       }),
     )
     await Promise.all(writes)

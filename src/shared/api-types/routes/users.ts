@@ -115,6 +115,23 @@ export const REMOVAL_QUERY = z.object({
   'keep-made': z._default(FLAG, false),
 })
 
+export const Excess = z.object({
+  /**
+   * What a revocation does. A `service` is stopped. A `task` is replaced, because its service fits. A `run` is ended.
+   */
+  Kind: z.enum(['service', 'task', 'run']),
+  /** The full name. */
+  Service: TEXT,
+  /** The names of the containers. */
+  Tasks: TEXTS,
+  Reason: TEXT,
+  /** The containers do not outlast the stop, so their files and anonymous volumes are lost. */
+  RemovesContainers: FLAG,
+  /** All of its tasks that may still run are on nodes that are down. */
+  IsUnreachable: FLAG,
+})
+export type Excess = Infer<typeof Excess>
+
 export const USER_ROUTES = {
   /** Returns the settings of the API's port for users. */
   'GET /api': { role: 'admin', reply: ApiStatus },
@@ -152,10 +169,14 @@ export const USER_ROUTES = {
       version: INTEGER.check(z.minimum(0)),
       /** Grants that the admin has named, such as `Volumes=media`. The status no longer asks for their review. */
       reviewed: z.optional(TEXTS),
+      /** Needed to take a grant from a stack while anything exceeds the new grants. That is then stopped. */
+      stop: z.optional(FLAG),
     }),
     body: UserSpecJson,
     reply: UserJson,
   },
+  /** Lists what exceeds these grants of the stack `stack:NAME`, and has not stopped. Changes nothing. */
+  'POST /users/{id}/plan': { role: 'admin', body: UserSpecJson, reply: z.array(Excess) },
   /** Issues a certificate for a user's key. */
   'POST /users/{id}/certificate': { role: 'admin', body: UserCertificateRequest, reply: UserCertificateReply },
   /** Removes a user. */

@@ -8,7 +8,7 @@ import { withContainer } from '../../../../src/manager/stacks/releases/model/spe
 import { findAccount } from '../../../../src/shared/access/index.ts'
 import { GRANTED_LABEL, STACK_LABEL } from '../../../../src/shared/base/stack-labels.ts'
 import { toRequest, toRollback, type ServiceSketch } from '../../../sim/release-scene.ts'
-import { grant, Team, toChangedRequest, toGrants } from './team.ts'
+import { grant, grantBeforeUpgrade, Team, toChangedRequest, toGrants } from './team.ts'
 
 const REFUSED = { code: 'not-granted' }
 
@@ -167,7 +167,7 @@ test('a delegated stack gets no further deployer while a task uses a revoked gra
   const team = await Team.start()
   await team.scene.deploy(web({ directory: '/srv/shop' }))
   await team.add('ann')
-  await grant(team.scene, {})
+  await grantBeforeUpgrade(team.scene, {})
   await assert.rejects(team.add('mallory'), /a task of shop_web .* --host-folder \/srv\/shop/)
 })
 

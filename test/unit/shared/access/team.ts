@@ -16,12 +16,20 @@ const IMAGES = ['app:1', 'app:2', 'app:3', 'app:mallory', 'mallory.invalid/app:1
 export const toGrants = (lists: Lists) =>
   Object.fromEntries(Object.entries(lists).map(([name, values]) => [name, { values: [...values] }]))
 
-/** Replaces the grants of a stack, and changes its limits. */
+/** Replaces the grants of a stack, and changes its limits. Agrees to the stops that a revocation needs. */
 export function grant(scene: ReleaseScene, lists: Lists, limits = {}, stack = 'shop'): Promise<StoredUser> {
   const { id: reference, meta, spec } = findAccount(scene.view, stack)
   const changed = { ...spec, ...limits, grants: toGrants({ ...lists, Stacks: [stack] }) }
-  const request = PutUserRequest.create({ reference, version: meta?.version ?? 0, spec: changed })
+  const request = PutUserRequest.create({ reference, version: meta?.version ?? 0, spec: changed, stopsTasks: true })
   return scene.ask(ControlService.putUser, request)
+}
+
+/** Replaces the grants of `shop` as version 0.5.0 did, which stopped nothing. */
+export function grantBeforeUpgrade(scene: ReleaseScene, lists: Lists): Promise<void> {
+  return scene.write((view) => {
+    const account = findAccount(view, 'shop')
+    view.update('user', { ...account, spec: { ...account.spec!, grants: toGrants({ ...lists, Stacks: ['shop'] }) } })
+  })
 }
 
 export class Team {

@@ -6,7 +6,7 @@ import {
   type ReleaseService,
   type ServiceSpec,
 } from '../../../../../proto/gen/objects.ts'
-import { ADMIN, checkResourceLimits, findAdminsAccess, imagesIn, mayDeploy } from '../../../../shared/access/index.ts'
+import { authorizeServiceStart, ADMIN, checkResourceLimits, findAdminsAccess, imagesIn, mayDeploy } from '../../../../shared/access/index.ts'
 import { refusal, withConstraintOf } from '../../../../shared/access/index.ts'
 import { notImplemented } from '../../../../shared/base/errors.ts'
 import { newClusterObjectId } from '../../../../shared/base/ids.ts'
@@ -101,6 +101,7 @@ export function deployService(
   if (entry.leavesData === true) amend(view, id, (written) => withPermissionToLeave(written, true))
   // The stored spec may have kept a volume that the file lacks.
   const stored = find(view, 'service', id)
+  if (entry.endsStop === true || entry.startsEnded === true) authorizeServiceStart(view, stored)
   const startsFirst = current !== undefined && !entry.hasOrder && !entry.lacksMemory && mayStartFirst(view, stored)
   const service = amend(view, id, ({ specVersion }) => ({
     startFirstVersion: startsFirst ? specVersion : undefined,

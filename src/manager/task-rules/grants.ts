@@ -1,0 +1,67 @@
+/** Stops what exceeds the grants of its stack. See docs/design/access.md#revoking-a-grant. Pure. */
+import { ServiceStop, TaskState, type Service, type Task } from '../../../proto/gen/objects.ts'
+import { authorizeTaskStart, findServiceMisfit, findTaskExcess, stackAccountId } from '../../shared/access/index.ts'
+import { hasCode } from '../../shared/base/errors.ts'
+import { ownerOf } from '../../shared/base/stack-labels.ts'
+import type { ReadView, WriteView } from '../store/index.ts'
+import { shouldRun } from './task-life.ts'
+
+/** Replaces the grace period, which a deployer has chosen and can make last an hour. */
+export const REVOKED_GRACE_SECONDS = 10
+
+/** Returns whether a user may start the task's container. */
+export function mayUserStart(view: ReadView, task: Task): boolean {
+  try {
+    authorizeTaskStart(view, task)
+    return true
+  } catch (error) {
+    if (hasCode(error, 'not-granted')) return false
+    throw error
+  }
+}
+
+/** A job without a schedule has no recorded stop, because nothing would begin another run. */
+export const isSingleJob = ({ jobStatus, schedule }: Service): boolean => jobStatus !== undefined && schedule === undefined
+
+/** Records a stop of the whole service, which waits for no dependent, and replaces a start that is under way. */
+export function stopExceedingService(view: WriteView, service: Service, user = ''): void {
+  const jobStatus = service.jobStatus && { ...service.jobStatus, stopped: true }
+  // The id need only differ from that of the last stop, and each write changes the index.
+  const order = { id: `grants-${view.index}`, timeoutSeconds: REVOKED_GRACE_SECONDS }
+  const stop = ServiceStop.create({ order, user, isWhole: true, specVersion: service.specVersion })
+  view.update('service', { ...service, jobStatus, stop: isSingleJob(service) ? undefined : stop })
+}
+
+/** Ends a task whose service fits the grants. Its slot gets another task, whatever the restart policy says. */
+export function replaceExceedingTask(view: WriteView, task: Task): void {
+  const isRemoved = (task.draining ? task.drainTo : task.desiredState) === TaskState.REMOVE
+  view.update('task', {
+    ...task,
+    desiredState: isRemoved ? TaskState.REMOVE : TaskState.SHUTDOWN,
+    draining: false,
+    handover: undefined,
+    stop: task.stop && { ...task.stop, timeoutSeconds: REVOKED_GRACE_SECONDS },
+    stopTimeoutSeconds: REVOKED_GRACE_SECONDS,
+    ...(shouldRun(task) && { runsAgain: true }),
+  })
+}
+
+/**
+ * Takes the place of a start that the cluster itself has decided on, if the task exceeds the grants. A rollback, for
+ * example, can return to the spec that a revocation has stopped. Call it in the transaction that has let the task start.
+ *
+ * A stack that has never lost a grant is not checked. What exceeds its grants stems from an upgrade, and keeps running.
+ */
+export function preventRevokedStart(view: WriteView, taskId: string): void {
+  const task = view.get('task', taskId)
+  if (task?.desiredState !== TaskState.RUNNING && task?.desiredState !== TaskState.COMPLETE) return
+  const account = view.get('user', stackAccountId(ownerOf(task.serviceAnnotations?.labels)))
+  const service = view.get('service', task.serviceId)
+  if (account?.hasRevoked !== true || service === undefined) return
+  const serviceExceeds = findServiceMisfit(view, account, service) !== undefined
+  if (!serviceExceeds && findTaskExcess(view, account, task) === undefined) return
+  // The replacement of a task that is up to date would exceed the grants too.
+  const isCurrent = task.specVersion === service.specVersion && task.status?.state === TaskState.NEW
+  if (serviceExceeds || isCurrent) stopExceedingService(view, service)
+  replaceExceedingTask(view, task)
+}
