@@ -206,6 +206,6 @@ test("a command whose output is lost with its node's essaimd does not succeed", 
   const worker = cluster.host('w1')
   await worker.killDaemon('SIGKILL')
   await worker.startDaemon()
-  await shell.until(/did not finish: .*(has restarted|is down)/)
+  await shell.until(/did not finish: .*has restarted|disconnected from the command/)
   assert.equal(await shell.ended, 125)
 })

@@ -251,7 +251,7 @@ test('a failover stops a command with a message, and the next one has the data',
   await host.host.kill()
   assert.equal(await shell.ended, 125)
   t.diagnostic(shell.shown)
-  assert.match(shell.shown, /the command did not finish: /)
+  assert.match(shell.shown, /the command did not finish: |disconnected from the command: /)
   await eventually('the failover', async () => (await runningTask(scene.cluster, scene.host, 'safe_app')).host !== host)
   assert.match(await run('essaim stack run safe app cat /data/log'), /start\nstart$/)
 })

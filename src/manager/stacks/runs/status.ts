@@ -36,13 +36,16 @@ export function describeRun(view: ReadView, task: OneOffTask, nowMs: number): Ru
     const note = cause.restriction && formatRestriction(cause.restriction, stackOfTask(task))
     return { ...toStatus('ended', note), exitCode: cause.exitCode }
   }
-  if (stateOf(task) === TaskState.RUNNING) return toStatus('running')
+  if (stateOf(task) === TaskState.RUNNING)
+    return toStatus('running', isLost(view.get('node', task.nodeId)) ? describeLostNode(view, task) : '')
   if (task.desiredState > TaskState.READY) return toStatus('starting')
   if (stateOf(task) < TaskState.READY)
     return toStatus('waiting', stateOf(task) === TaskState.NEW ? '' : task.status?.error)
   const awaited = nowMs - createdAtMs(task) < DEPENDENCY_LIMIT_MS ? listStarting(view, task) : []
   return awaited.length > 0 ? toStatus('waiting', `starting ${awaited.join(', ')}`) : toStatus('ready')
 }
+
+const describeLostNode = (view: ReadView, { nodeId }: Task): string => `node ${hostnameOf(view, nodeId)} is down`
 
 /** The client gets no exit status, because it would take an incomplete dump for a success. */
 function describeLostClient({ status }: Task): string {
@@ -90,7 +93,9 @@ function findEviction(view: ReadView, task: Task): string | undefined {
   const isEarly = volumes.some(({ nodeId }) => nodeId !== task.nodeId)
   if (isEarly || standingOf(view, task) === 'evicted') return describeOperation(volumes)
   const node = view.get('node', task.nodeId)
-  if (isLost(node)) return `node ${hostnameOf(view, task.nodeId)} is down`
+  // The node may only be cut off, or its essaimd restarts. Its command then continues, and must not die at its return.
+  const mayStillRun = node !== undefined && stateOf(task) === TaskState.RUNNING
+  if (isLost(node) && !mayStillRun) return describeLostNode(view, task)
   const condition = stateOf(task) < TaskState.RUNNING ? findBlockingCondition(node) : undefined
   if (condition !== undefined) return `node ${hostnameOf(view, task.nodeId)} ${CONDITIONS[condition.kind].text}`
   if (!isDrained(node)) return undefined

@@ -67,7 +67,7 @@ test('a run has no alias and no port, waits for its start while its client is se
   assert.equal(scene.view.get('task', id), undefined)
 })
 
-test('a run ends with its node or its service, and does not hold up the removal of the network', async () => {
+test('a run that waits for its start ends with its node or its service, and does not hold up the removal of the network', async () => {
   const scene = await startShop()
   const lost = await run(scene)
   scene.cluster.workers.find(({ nodeId }) => nodeId === scene.view.get('task', lost)?.nodeId)!.crash(true)
@@ -270,6 +270,18 @@ test('any deployer of the stack can stop a run, which then fails, and can remove
   await scene.ask(ControlService.deleteRun, { reference: taskId })
   await scene.run(2_000)
   assert.deepEqual([scene.view.get('task', taskId), scene.running('shop_web').length], [undefined, 1])
+})
+
+test('a run that has started outlasts the absence of its node', async () => {
+  const scene = await startShop()
+  const id = await start(scene, 'web')
+  const { worker } = scene.running().find(({ taskId }) => taskId === id)!
+  worker.crash(false)
+  await scene.run(40_000)
+  assert.match((await follow(scene, id)).message, /is down/)
+  await scene.cluster.drive(worker.start())
+  await scene.run(30_000)
+  assert.deepEqual([(await follow(scene, id)).state, worker.containers.isRunning(id)], ['running', true])
 })
 
 test('a drain ends a run that has no client, with a status other than 0', async () => {
