@@ -2016,7 +2016,10 @@ export interface Task {
   readonly expectedMemoryBytes?:
     | number
     | undefined;
-  /** `Release.stop_timeout_seconds`, while that release stops the task. */
+  /**
+   * Replaces the grace period. A revocation or the stop of a run stores it. Otherwise the node gets
+   * `Release.stop_timeout_seconds` here, while that release stops the task.
+   */
   readonly stopTimeoutSeconds?:
     | number
     | undefined;

@@ -13,7 +13,10 @@ const admin = (script: string): Promise<string> => users.run('local', script)
 /** Returns the services of the worker's running containers, with `.run` for a one-off command. */
 async function listRunning(): Promise<string> {
   const names = (await cluster.host('w1').docker('ps', '--format', '{{.Names}}')).split('\n')
-  return names.map((name) => name.replace(/(\.\d+)?\.\w+$/, '')).sort().join(' ')
+  return names
+    .map((name) => name.replace(/(\.\d+)?\.\w+$/, ''))
+    .sort()
+    .join(' ')
 }
 
 before(async () => {
@@ -25,7 +28,12 @@ before(async () => {
   await users.add('thief', '--role deployer --stack shop', `--image base --host-folder ${directory} --reach node-ports`)
   await users.add('ann', '--role deployer --stack shop')
   // Process 1 ignores its stop signal, so each container would use its whole grace period.
-  const service = { image: 'base:1', command: ['sleep', '10000'], stop_grace_period: '1h', deploy: { update_config: { monitor: '1ms' } } }
+  const service = {
+    image: 'base:1',
+    command: ['sleep', '10000'],
+    stop_grace_period: '1h',
+    deploy: { update_config: { monitor: '1ms' } },
+  }
   const services = { web: { ...service, volumes: [`${directory}:/host`] }, cache: service }
   users.write('project/compose.yaml', JSON.stringify({ name: 'shop', services }))
   await users.run('thief', 'cd project; essaim compose up -d; essaim compose run -d web; essaim compose run -d cache')
@@ -39,7 +47,10 @@ after(async () => {
 test('the commands of a removed user end, and stay in the list as failures', async () => {
   assert.equal(await listRunning(), 'shop_cache shop_cache.run shop_cache.run shop_web shop_web.run shop_web.run')
   await admin('essaim user rm thief')
-  await eventually('the end of two commands', async () => (await listRunning()) === 'shop_cache shop_cache.run shop_web shop_web.run')
+  await eventually(
+    'the end of two commands',
+    async () => (await listRunning()) === 'shop_cache shop_cache.run shop_web shop_web.run',
+  )
   await eventually('the list', async () =>
     /shop_web\.run .*Exited \(137\).*its user thief has lost/.test(await admin('essaim stack ps --no-trunc shop')),
   )
@@ -56,7 +67,12 @@ test('revoke names the tasks that need the grant, asks, and returns when they ha
 })
 
 test('no command starts the service again', async () => {
-  const commands = ['essaim compose start', 'essaim compose restart', 'essaim compose up -d', 'essaim stack run shop web true']
+  const commands = [
+    'essaim compose start',
+    'essaim compose restart',
+    'essaim compose up -d',
+    'essaim stack run shop web true',
+  ]
   for (const command of [...commands, 'docker start shop-web-1', 'docker service update --force -d shop_web']) {
     const { status, stdout, stderr } = await users.try('ann', `cd project; ${command}`)
     assert.notEqual(status, 0, command)

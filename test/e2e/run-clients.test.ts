@@ -28,7 +28,8 @@ let dockerd: TestHost
 let users: TestUsers
 
 /** In the scripts, `compose` stands for either command. So does `$COMPOSE`, which has the process id of the client. */
-const toScript = (command: string, script: string): string => `COMPOSE='${command}'; compose() { $COMPOSE "$@"; }\n${script}`
+const toScript = (command: string, script: string): string =>
+  `COMPOSE='${command}'; compose() { $COMPOSE "$@"; }\n${script}`
 const withEssaim = (script: string): Promise<string> => users.run('dev', toScript('essaim compose', script))
 const withCompose = (script: string): Promise<string> =>
   users.run('local', toScript(COMPOSE, `export DOCKER_HOST=unix://${dockerd.socket}\n${script}`))
@@ -52,7 +53,10 @@ async function setUp(): Promise<void> {
   users = new TestUsers(cluster, cluster.host('m1'))
   await users.run('local', 'essaim api enable; docker node update --availability pause m1; ln -s /dev/null input')
   await users.add('dev', '--role deployer --stack shop', '--image base')
-  users.write('compose.yaml', JSON.stringify({ name: 'shop', services: { web: WEB, tool: TOOL }, volumes: { data: {} } }))
+  users.write(
+    'compose.yaml',
+    JSON.stringify({ name: 'shop', services: { web: WEB, tool: TOOL }, volumes: { data: {} } }),
+  )
   await Promise.all([withCompose('compose up -d'), withEssaim('compose up -d')])
 }
 

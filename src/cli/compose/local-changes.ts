@@ -60,8 +60,7 @@ function describeDifferences(changes: readonly ReleaseChange[]): readonly string
     return Action === 'update' && Kind === 'service' && fields.length > 0 ? `  ${Name}: ${fields.join(', ')}` : []
   })
   if (differences.length === 0) return []
-  const warning =
-    'WARNING: your local files differ from the deployed ones. The containers get yours only with "up -d":'
+  const warning = 'WARNING: your local files differ from the deployed ones. The containers get yours only with "up -d":'
   return [warning, ...differences]
 }
 

@@ -50,7 +50,10 @@ export function createFields(nowMs: number, noTrunc: boolean): Fields<PsRow> {
     Names: ['NAMES', ({ name }) => name],
     Project: ['PROJECT', ({ stack }) => stack],
     Service: ['SERVICE', ({ key }) => key],
-    Image: ['IMAGE', ({ service, task }) => service?.Spec.Labels?.[IMAGE_LABEL] ?? task.Spec.ContainerSpec?.Image ?? ''],
+    Image: [
+      'IMAGE',
+      ({ service, task }) => service?.Spec.Labels?.[IMAGE_LABEL] ?? task.Spec.ContainerSpec?.Image ?? '',
+    ],
     Command: ['COMMAND', (row) => formatCommand(row, noTrunc)],
     CreatedAt: ['CREATED AT', ({ task }) => goTime(Date.parse(task.CreatedAt))],
     RunningFor: ['CREATED', ({ task }) => `${formatAge(task.CreatedAt, nowMs)} ago`],

@@ -74,7 +74,10 @@ function toRows(tasks: readonly TaskObject[], options: TaskListOptions): readonl
     const name = slotName(task, options)
     // Docker indents older tasks only in its default table.
     const indent =
-      name === before && task.Run === undefined && !options.quiet && (options.format === undefined || options.format.startsWith('table'))
+      name === before &&
+      task.Run === undefined &&
+      !options.quiet &&
+      (options.format === undefined || options.format.startsWith('table'))
     before = name
     return { task, shownName: indent ? ` \\_ ${name}` : name }
   })

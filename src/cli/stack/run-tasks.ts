@@ -51,7 +51,11 @@ export async function discardRuns(
 ): Promise<void> {
   const running = runs.filter((run) => !hasEnded(run))
   for (const { ID } of running) await stopRun(cli, ID, timeoutSeconds)
-  const unconfirmed = await announceWait(cli.stderr, 'Waiting for the commands to stop', untilEnded(cli, stack, running))
+  const unconfirmed = await announceWait(
+    cli.stderr,
+    'Waiting for the commands to stop',
+    untilEnded(cli, stack, running),
+  )
   for (const run of runs) {
     await removeRun(cli, run.ID)
     const name = nameRun(stack, run)

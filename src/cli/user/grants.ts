@@ -68,12 +68,7 @@ interface FlagSuffixes {
  * @param suffixes of the flags that add and remove a grant, as in `--port-add`
  * @throws invalid-argument `bad-option`
  */
-async function prepareUpdate(
-  cli: Cli,
-  name: string,
-  options: OptionValues,
-  suffixes: FlagSuffixes,
-) {
+async function prepareUpdate(cli: Cli, name: string, options: OptionValues, suffixes: FlagSuffixes) {
   const { Spec, Version } = await cli.client().call('GET /users/{id}', { params: { id: name } })
   const listGiven = (grant: GrantName, suffix: string | undefined): readonly string[] =>
     suffix === undefined ? [] : (listOf(options, GRANTS[grant].flag + suffix) ?? [])
@@ -100,7 +95,12 @@ async function prepareUpdate(
 }
 
 /** Changes a user or a stack's account. @throws the errors of `prepareUpdate` */
-export async function updateGrants(cli: Cli, name: string, options: OptionValues, suffixes: FlagSuffixes): Promise<UserJson> {
+export async function updateGrants(
+  cli: Cli,
+  name: string,
+  options: OptionValues,
+  suffixes: FlagSuffixes,
+): Promise<UserJson> {
   return await cli.client().call('POST /users/{id}/update', await prepareUpdate(cli, name, options, suffixes))
 }
 
@@ -165,7 +165,9 @@ export const stackRevoke: CommandSpec = {
     const excess = await listExcess(cli, { params, body })
     if (excess.length > 0) await confirmStops(cli, excess, options['yes'] === true)
     const stop = excess.length > 0 || options['yes'] === true
-    const account = await cli.client().call('POST /users/{id}/update', { params, body, query: { ...query, ...(stop && { stop }) } })
+    const account = await cli
+      .client()
+      .call('POST /users/{id}/update', { params, body, query: { ...query, ...(stop && { stop }) } })
     if (account.Delegated !== true) announceReplacement(cli, stack, options)
     printStackGrants(cli, account)
     if (stop) await untilStopped(cli, { params, body })

@@ -31,7 +31,11 @@ export const groupActiveTasks = (view: ReadView): ReadonlyMap<string, readonly T
   Map.groupBy([...view.list('task')].filter(isActive), ({ serviceAnnotations }) => ownerOf(serviceAnnotations?.labels))
 
 /** @param active the result of `groupActiveTasks`, for callers that check many stacks */
-export function listOffenders(view: ReadView, account: StoredUser, active = groupActiveTasks(view)): readonly Offender[] {
+export function listOffenders(
+  view: ReadView,
+  account: StoredUser,
+  active = groupActiveTasks(view),
+): readonly Offender[] {
   const [stack = ''] = grantsOf(account, 'Stacks')
   if (!isDelegated(view, stack)) return []
   const tasks = active.get(stack) ?? []
@@ -50,7 +54,8 @@ export function listOffenders(view: ReadView, account: StoredUser, active = grou
 function listTaskOffenders(view: ReadView, account: StoredUser, tasks: readonly Task[]): readonly Offender[] {
   // Replicas share their spec, so most of them need no check of their own.
   const bySpec = Map.groupBy(tasks, ({ spec }) => spec)
-  const toKey = ({ serviceAnnotations, containment }: Task): string => JSON.stringify([serviceAnnotations?.name, containment])
+  const toKey = ({ serviceAnnotations, containment }: Task): string =>
+    JSON.stringify([serviceAnnotations?.name, containment])
   const groups = [...bySpec.values()].flatMap((sharing) => [...Map.groupBy(sharing, toKey).values()])
   return groups.flatMap((group) => {
     const misfit = group[0] && findTaskExcess(view, account, group[0])

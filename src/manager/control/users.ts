@@ -69,17 +69,21 @@ export function userHandlers(parts: ControlParts) {
       store.view((view) => ({ json: JSON.stringify(listStackContents(view, reference)) })),
 
     removeUser: (request: RemoveAccessRequest): Promise<RemovedAccess> =>
-      store.update((view) => {
-        const user = findUser(view, request.reference)
-        const { id } = user
-        const caller = findCaller(view, request.caller, systemClock.wallMs())
-        const made = listDependents(view, { id, userId: id }, request, caller).filter((each) => each.user.id !== id)
-        removeCredentials(view, made)
-        view.remove('user', id)
-        endRunsOf(view, user)
-        changeSettings(view)
-        return { descriptions: made.map(describeCredential) }
-      }, undefined, LARGE_TRANSACTION),
+      store.update(
+        (view) => {
+          const user = findUser(view, request.reference)
+          const { id } = user
+          const caller = findCaller(view, request.caller, systemClock.wallMs())
+          const made = listDependents(view, { id, userId: id }, request, caller).filter((each) => each.user.id !== id)
+          removeCredentials(view, made)
+          view.remove('user', id)
+          endRunsOf(view, user)
+          changeSettings(view)
+          return { descriptions: made.map(describeCredential) }
+        },
+        undefined,
+        LARGE_TRANSACTION,
+      ),
 
     findContainer: (): Promise<Task> => Promise.reject(notImplemented('only-for-users', 'see as-user.ts')),
   }

@@ -21,7 +21,8 @@ export function mayUserStart(view: ReadView, task: Task): boolean {
 }
 
 /** A job without a schedule has no recorded stop, because nothing would begin another run. */
-export const isSingleJob = ({ jobStatus, schedule }: Service): boolean => jobStatus !== undefined && schedule === undefined
+export const isSingleJob = ({ jobStatus, schedule }: Service): boolean =>
+  jobStatus !== undefined && schedule === undefined
 
 /** Records a stop of the whole service, which waits for no dependent, and replaces a start that is under way. */
 export function stopExceedingService(view: WriteView, service: Service, user = ''): void {

@@ -21,7 +21,9 @@ export function findTaskExcess(facts: WholeStore, account: StoredUser, task: Tas
   const misfit = findTaskMisfit(facts, account, withoutRemovedObjects(facts, task))
   if (misfit !== undefined) return misfit
   const missing = listLostReach(facts, account, task)
-  return missing.length === 0 ? undefined : { service: task.serviceAnnotations?.name ?? '', missing, obstacle: undefined }
+  return missing.length === 0
+    ? undefined
+    : { service: task.serviceAnnotations?.name ?? '', missing, obstacle: undefined }
 }
 
 /** A release removes old secrets and configs while an earlier task still names them. They need no grant. */

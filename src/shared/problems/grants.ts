@@ -11,7 +11,9 @@ export function toGrantsProblem({ stack, services, options, isLocked }: Exceedin
       ? `Only admins can change the delegated stack ${stack}, because these services exceed its grants`
       : `Tasks of these services exceed the grants of the delegated stack ${stack}`,
     detail: services.join(', '),
-    advice: isLocked ? `It keeps running. An admin must ${fix}` : `If they should run, an admin must ${fix}. Otherwise ${stop}`,
+    advice: isLocked
+      ? `It keeps running. An admin must ${fix}`
+      : `If they should run, an admin must ${fix}. Otherwise ${stop}`,
   })
 }
 

@@ -11,7 +11,9 @@ type RunTask = Task & { readonly Run: TaskRun }
 function RunState({ task: { Run, Status } }: { readonly task: RunTask }) {
   if (Run.ExitCode === 0) return <ui.State tone="ok">Exited with 0</ui.State>
   if (Run.ExitCode !== undefined)
-    return <ui.State tone="warning">{`Exited with ${Run.ExitCode}${Run.EndReason ? `: ${Run.EndReason}` : ''}`}</ui.State>
+    return (
+      <ui.State tone="warning">{`Exited with ${Run.ExitCode}${Run.EndReason ? `: ${Run.EndReason}` : ''}`}</ui.State>
+    )
   if (Run.EndReason !== undefined) return <ui.State tone="busy">{`Stopping: ${Run.EndReason}`}</ui.State>
   return <ui.State tone="busy">{Status.State === 'running' ? 'Running' : 'Starting'}</ui.State>
 }

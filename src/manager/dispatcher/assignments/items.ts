@@ -97,6 +97,7 @@ export function concernsAgent(before: Task, after: Task): boolean {
     before.draining !== after.draining ||
     before.addressesWithheld !== after.addressesWithheld ||
     before.stop?.id !== after.stop?.id ||
+    before.stopTimeoutSeconds !== after.stopTimeoutSeconds ||
     before.recordedOrder !== after.recordedOrder ||
     before.isRevivable !== after.isRevivable ||
     countRevivals(before.status) !== countRevivals(after.status) ||
@@ -117,7 +118,9 @@ export function withDerivedFacts(view: ReadView, task: Task): Task {
   const estimate = findEstimate(view, task.serviceId)
   return {
     ...withIdentity(task),
-    ...(task.desiredState > TaskState.COMPLETE && { stopTimeoutSeconds: findStopTimeout(view, task) }),
+    ...(task.desiredState > TaskState.COMPLETE && {
+      stopTimeoutSeconds: task.stopTimeoutSeconds ?? findStopTimeout(view, task),
+    }),
     ...(isOfPreview(view, task) && { isPreview: true }),
     ...(estimate && { expectedMemoryBytes: Math.round(estimate.memoryBytes / ESTIMATE_MARGIN) }),
   }

@@ -129,7 +129,8 @@ test('nobody can start a service whose grant was revoked, until it has the grant
     () => scene.ask(ControlService.createRun, CreateRunRequest.create({ stack: 'shop', service: 'web' })),
   ]
   for (const member of ['mallory', 'admin'] as const)
-    for (const way of ways) await assert.rejects(team.as<unknown>(member, way), /--host-folder \/srv\/shop/, `${member}: ${String(way)}`)
+    for (const way of ways)
+      await assert.rejects(team.as<unknown>(member, way), /--host-folder \/srv\/shop/, `${member}: ${String(way)}`)
   await assert.rejects(team.as('mallory', startByDocker), REFUSED)
 
   await grant(scene, ALL)
@@ -150,11 +151,27 @@ test('an update that fails on purpose does not bring a revoked directory back', 
   assert.deepEqual([starts.forbidden, scene.running('shop_web')], [[], []])
 })
 
+test('the tasks of a service that fits are replaced when they reach too much', async () => {
+  const { scene } = await startShop()
+  const earlier = scene.running().map(({ taskId }) => taskId)
+  await revoke(scene, 'Reach')
+  await scene.run(SETTLE_MS)
+  assert.deepEqual(scene.listRunning(), ['shop_cache app:1', 'shop_web app:1'])
+  assert.ok(scene.running().every(({ taskId }) => !earlier.includes(taskId)))
+})
+
 test("a run ends with its user, or with the user's access to the stack, and leaves the other tasks alone", async () => {
   const team = await startShop()
   const { scene } = team
-  await scene.ask(ControlService.putUser, PutUserRequest.create({ spec: { annotations: { name: 'boss' }, role: 'admin' } }))
-  const runs = [await startRun(team, 'mallory'), await startRun(team, 'admin', 'web', 'boss'), await startRun(team, 'ann')]
+  await scene.ask(
+    ControlService.putUser,
+    PutUserRequest.create({ spec: { annotations: { name: 'boss' }, role: 'admin' } }),
+  )
+  const runs = [
+    await startRun(team, 'mallory'),
+    await startRun(team, 'admin', 'web', 'boss'),
+    await startRun(team, 'ann'),
+  ]
   const listRunning = async () => {
     await scene.run(SETTLE_MS)
     return runs.map((id) => scene.running().some(({ taskId }) => taskId === id))
@@ -165,7 +182,10 @@ test("a run ends with its user, or with the user's access to the stack, and leav
   assert.deepEqual(await listRunning(), [false, false, true])
   const [{ meta, spec } = assert.fail()] = scene.view.byName('user', 'ann')
   const changed = { ...spec, grants: toGrants({ Stacks: ['blog'] }) }
-  await scene.ask(ControlService.putUser, PutUserRequest.create({ reference: 'ann', version: meta?.version ?? 0, spec: changed }))
+  await scene.ask(
+    ControlService.putUser,
+    PutUserRequest.create({ reference: 'ann', version: meta?.version ?? 0, spec: changed }),
+  )
   assert.deepEqual(await listRunning(), [false, false, false])
   assert.equal(scene.running().length, 2)
 })
@@ -197,14 +217,17 @@ function listForbidden(scene: ReleaseScene, task: Task): readonly string[] {
     Ports: (task.endpoint?.spec?.ports.length ?? 0) > 0,
     Reach: task.containment?.blocksNodePorts !== true,
   }
-  const kinds = (['HostFolders', 'Ports', 'Reach'] as const).filter((kind) => has[kind] && grantsOf(account, kind).length === 0)
+  const kinds = (['HostFolders', 'Ports', 'Reach'] as const).filter(
+    (kind) => has[kind] && grantsOf(account, kind).length === 0,
+  )
   return kinds.map((kind) => `${task.annotations?.name} has ${kind}`)
 }
 
 /** Collects each task that the cluster lets start with forbidden access. */
 function watchStarts(scene: ReleaseScene): { readonly forbidden: readonly string[] } {
   const forbidden: string[] = []
-  const mayStart = (task: Task | undefined) => task?.desiredState === TaskState.RUNNING || task?.desiredState === TaskState.COMPLETE
+  const mayStart = (task: Task | undefined) =>
+    task?.desiredState === TaskState.RUNNING || task?.desiredState === TaskState.COMPLETE
   scene.cluster.leader()?.manager?.store.onCommit(({ changes }) => {
     for (const { kind, type, object, previous } of changes)
       if (kind === 'task' && type !== 'remove' && mayStart(object as Task) && !mayStart(previous as Task | undefined))
@@ -231,12 +254,19 @@ const action = fc.oneof(
   { weight: 1, arbitrary: fc.record({ kind: fc.constantFrom('grant all', 'remove mallory') }) },
   { weight: 3, arbitrary: fc.record({ kind: fc.constantFrom('deploy', 'begin to deploy'), member, web }) },
   { weight: 2, arbitrary: fc.record({ kind: fc.constantFrom('fail and roll back', 'fail and pause'), member }) },
-  { weight: 2, arbitrary: fc.record({ kind: fc.constant('run' as const), member, service: fc.constantFrom('web', 'cache') }) },
+  {
+    weight: 2,
+    arbitrary: fc.record({ kind: fc.constant('run' as const), member, service: fc.constantFrom('web', 'cache') }),
+  },
   { weight: 9, arbitrary: fc.record({ kind: fc.constantFrom(...WAYS), member }) },
 )
 type Action = typeof action extends fc.Arbitrary<infer T> ? T : never
 
-async function deploy(scene: ReleaseScene, request: Parameters<ReleaseScene['accept']>[0], waits: boolean): Promise<void> {
+async function deploy(
+  scene: ReleaseScene,
+  request: Parameters<ReleaseScene['accept']>[0],
+  waits: boolean,
+): Promise<void> {
   const { Questions } = await scene.plan(request)
   await scene.begin(await scene.accept(request, ...Questions.map(({ ID }) => ID)))
   if (waits) await scene.run(40_000)
@@ -282,8 +312,13 @@ function perform(team: Team, step: Action): Promise<unknown> {
 }
 
 function assertNothingExceeds(scene: ReleaseScene): void {
-  const tasks = scene.running().map(({ taskId }) => scene.view.get('task', taskId) ?? assert.fail('an unknown task runs'))
-  assert.deepEqual(tasks.flatMap((task) => listForbidden(scene, task)), [])
+  const tasks = scene
+    .running()
+    .map(({ taskId }) => scene.view.get('task', taskId) ?? assert.fail('an unknown task runs'))
+  assert.deepEqual(
+    tasks.flatMap((task) => listForbidden(scene, task)),
+    [],
+  )
   const orphans = tasks.filter(({ oneOff }) => oneOff?.userId && scene.view.get('user', oneOff.userId) === undefined)
   assert.deepEqual(orphans, [])
 }
@@ -308,7 +343,8 @@ test('no task starts or keeps running with a revoked grant or a removed user, in
       await scene.run(SETTLE_MS)
       assert.deepEqual(starts.forbidden, [])
       assertNothingExceeds(scene)
-      if (scene.running().length !== before) seen.add(`${step.kind} ${scene.running().length > before ? 'starts' : 'stops'}`)
+      if (scene.running().length !== before)
+        seen.add(`${step.kind} ${scene.running().length > before ? 'starts' : 'stops'}`)
     }
   })
   await fc.assert(property, SEED === undefined ? { numRuns: 20, seed: 1 } : { numRuns: 200, seed: Number(SEED) })

@@ -6,7 +6,14 @@ import {
   type ReleaseService,
   type ServiceSpec,
 } from '../../../../../proto/gen/objects.ts'
-import { authorizeServiceStart, ADMIN, checkResourceLimits, findAdminsAccess, imagesIn, mayDeploy } from '../../../../shared/access/index.ts'
+import {
+  authorizeServiceStart,
+  ADMIN,
+  checkResourceLimits,
+  findAdminsAccess,
+  imagesIn,
+  mayDeploy,
+} from '../../../../shared/access/index.ts'
 import { refusal, withConstraintOf } from '../../../../shared/access/index.ts'
 import { notImplemented } from '../../../../shared/base/errors.ts'
 import { newClusterObjectId } from '../../../../shared/base/ids.ts'
