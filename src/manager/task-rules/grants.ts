@@ -49,7 +49,7 @@ export function replaceExceedingTask(view: WriteView, task: Task): void {
 
 /**
  * Takes the place of a start that the cluster itself has decided on, if the task exceeds the grants. A rollback, for
- * example, can return to the spec that a revocation has stopped. Call it in the transaction that has let the task start.
+ * example, can return to the spec that a revocation has stopped. Call it in the transaction of the start.
  *
  * A stack that has never lost a grant is not checked. What exceeds its grants stems from an upgrade, and keeps running.
  */

@@ -44,7 +44,7 @@ export function authorizeEntry(deployer: Deployer, task: Task): void {
   authorizeMountedVolumes(permissions, task, containerIn(task.spec)?.mounts ?? [])
 }
 
-/** Returns whether the user of a run still exists, and may still enter its stack. A run of the local socket has none. */
+/** Returns whether the user of a run exists, and may still enter its stack. The local socket needs no user. */
 export function mayKeepRun(facts: WholeStore, task: Task): boolean {
   const { userId = '', userName = '' } = task.oneOff ?? {}
   if (userId === '' && userName === '') return true
