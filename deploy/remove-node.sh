@@ -135,7 +135,7 @@ mounts | while read -r point; do umount -l "$point" || true; done
 [ -z "$(mounts)" ] || fail "still mounted: $(mounts | tr '\n' ' ')"
 
 ip -o link show | sed -n 's/^[0-9]*: \([^@:]*\)[@:].*alias essaim .*/\1/p' | while read -r link; do ip link delete "$link" 2>/dev/null || true; done
-for family in ip ip6 bridge; do nft delete table $family essaim 2>/dev/null || true; done
+for family in ip ip6 bridge arp; do nft delete table $family essaim 2>/dev/null || true; done
 for family in -4 -6; do while ip $family rule delete table 4789 2>/dev/null; do :; done; done
 # Remove the daemon's rules from tables that drop forwarded packets. Run the legacy programs only if their table exists,
 # because they load kernel modules.

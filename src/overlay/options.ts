@@ -20,6 +20,8 @@ export interface NetworkPlaneOptions {
   readonly directRouting?: boolean
   /** `--filter-published-ports`: whether the host's firewall must allow connections to published ports. */
   readonly filtersPorts?: boolean
+  /** `--anti-spoofing`; true by default. rules/unguarded.ts says what is lost without it. */
+  readonly antiSpoofing?: boolean
   /** `--mtu` for local networks; 1500 by default. */
   readonly mtu?: number
   /** `--dns`, `--dns-search`, `--dns-opt`: defaults for containers that have no such settings. */

@@ -59,6 +59,7 @@ export function composeParts(kernel: Kernel, plane: PlaneCore): Parts {
     madeLinks: () => state.madeLinks(),
     ownsRules: options.ownsRules ?? true,
     filtersPorts: options.filtersPorts ?? false,
+    antiSpoofing: options.antiSpoofing ?? true,
   })
   const addresses = new AddressBook()
   const relay = new Ipv6Relay(clock, logger, (port) => relayTarget(state.sandboxes(), port))

@@ -52,6 +52,7 @@ export interface ProgrammerOptions {
   readonly ownsRules: boolean
   /** See `NetworkPlaneOptions`. */
   readonly filtersPorts?: boolean
+  readonly antiSpoofing?: boolean
 }
 
 /**
@@ -69,7 +70,8 @@ export class Programmer {
   readonly containers: ContainerProgrammer
   readonly #kernel: Kernel
   readonly #owner: string
-  readonly #planner = new HostPlanner()
+  readonly #planner: HostPlanner
+  readonly #frameFamily: 'bridge' | 'arp'
   /** State of the host. Undefined when it is unknown and must be read from the kernel. */
   #applied: Applied | undefined
 
@@ -88,6 +90,8 @@ export class Programmer {
     this.#ownsRules = options.ownsRules
     this.#filtersPorts = options.filtersPorts ?? false
     this.#owner = options.owner
+    this.#planner = new HostPlanner(options.antiSpoofing)
+    this.#frameFamily = options.antiSpoofing === false ? 'arp' : 'bridge'
   }
 
   /** Forgets the known state. The next plan starts from the kernel's state. */
@@ -240,7 +244,7 @@ export class Programmer {
     const changes = [planChange(before.host, host)]
     if (bridge !== undefined) changes.push(planChange(before.bridge, bridge))
     // After a start, a table of an earlier process may exist.
-    else if (before.bridge !== undefined || before.host === undefined) changes.push(planRemoval('bridge'))
+    else if (before.bridge !== undefined || before.host === undefined) changes.push(planRemoval(this.#frameFamily))
     if (host6 !== undefined) changes.push(planChange(before.host6, host6))
     else if (before.host6 !== undefined) changes.push(planRemoval('ip6'))
     const rules = [

@@ -62,6 +62,7 @@ export interface Configuration {
   readonly hostAddress: string
   readonly directRouting: boolean
   readonly filtersPorts: boolean
+  readonly antiSpoofing: boolean
   readonly networkDefaults: NetworkDefaults
   readonly hostGatewayAddresses: readonly string[]
   readonly genericResources: readonly GenericResource[]
@@ -271,6 +272,7 @@ export function toConfiguration(settings: Settings): Configuration {
     hostAddress: checkedAddress('ip', text('ip') || '0.0.0.0'),
     directRouting: flag('allow-direct-routing'),
     filtersPorts: flag('filter-published-ports'),
+    antiSpoofing: settings.get('anti-spoofing') !== false,
     networkDefaults: parseNetworkDefaults(list('default-network-opt')),
     hostGatewayAddresses: list('host-gateway-ip').map((address) => checkedAddress('host-gateway-ip', address)),
     genericResources: parseGenericResources(list('node-generic-resource')),

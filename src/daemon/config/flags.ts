@@ -45,6 +45,12 @@ export const FLAGS: readonly DaemonFlag[] = [
     disposition: implemented,
   },
   {
+    name: 'anti-spoofing',
+    kind: 'flag',
+    help: "Drop packets with a container's forged address; needs nftables' fib and bridge (Essaim only; default true)",
+    disposition: implemented,
+  },
+  {
     name: 'authorization-plugin',
     kind: 'list',
     key: 'authorization-plugins',

@@ -43,6 +43,7 @@ export function networkSettings(configuration: Configuration): Partial<NetworkPl
     bridge,
     directRouting,
     filtersPorts: configuration.filtersPorts,
+    antiSpoofing: configuration.antiSpoofing,
     ...(mtu !== 0 && { mtu }),
     defaultHostAddress: configuration.hostAddress,
     defaultPools: configuration.addressPools,

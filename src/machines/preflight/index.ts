@@ -15,6 +15,7 @@ import { PORTS } from './ports.ts'
 import { PROGRAMS } from './programs.ts'
 
 export type { Finding, Verdict } from './contract.ts'
+export { ANTI_SPOOFING } from './kernel.ts'
 export { thisMachine } from './this-machine.ts'
 
 export const CHECKS: readonly Check[] = [

@@ -4,6 +4,9 @@ import { fit, limited, unfit, type Check, type CheckResult } from './contract.ts
 /** Oldest kernel version whose nftables supports all our rules. */
 const OLDEST = [5, 10] as const
 
+/** The purpose of the features that essaimd does not need with `--anti-spoofing=false`. */
+export const ANTI_SPOOFING = 'protection against address spoofing by containers'
+
 interface Feature {
   readonly name: string
   readonly purpose: string
@@ -17,7 +20,7 @@ interface Feature {
 const NAT = `nft 'table ip probe {
   map m { type inet_proto . inet_service : ipv4_addr . inet_service; }
   chain pre { type nat hook prerouting priority dstnat; dnat ip to meta l4proto . th dport map @m; }
-  chain out { type nat hook output priority -100; fib daddr type local dnat to numgen random mod 2 map { 0 : 127.0.0.1, 1 : 127.0.0.2 }; }
+  chain out { type nat hook output priority -100; dnat to jhash meta random mod 2 map { 0 : 127.0.0.1, 1 : 127.0.0.2 }; }
   chain raw { type filter hook prerouting priority raw; ct zone set 1; }
   chain forward { type filter hook forward priority filter; limit rate over 1/second drop; reject with tcp reset;
     tcp flags syn tcp option maxseg size set rt mtu; }
@@ -64,11 +67,17 @@ const FEATURES: readonly Feature[] = [
     name: 'nftables with NAT',
     purpose: 'published ports, load balancing',
     script: NAT,
-    remedy: 'modprobe -a nf_tables nft_chain_nat nft_nat nft_numgen nft_fib_ipv4 nft_ct nft_limit nft_reject_ipv4',
+    remedy: 'modprobe -a nf_tables nft_chain_nat nft_nat nft_hash nft_ct nft_limit nft_reject_ipv4',
+  },
+  {
+    name: 'nftables with fib',
+    purpose: ANTI_SPOOFING,
+    script: `nft 'table ip probe { chain c { type filter hook prerouting priority 0; fib daddr type local accept; }; }'`,
+    remedy: 'modprobe -a nf_tables nft_fib_ipv4',
   },
   {
     name: 'nftables in bridges',
-    purpose: 'protection against address spoofing by containers',
+    purpose: ANTI_SPOOFING,
     script: `nft 'table bridge probe { chain c { type filter hook prerouting priority 0; }; }'`,
     remedy: 'modprobe -a nf_tables bridge',
   },

@@ -20,7 +20,7 @@ export interface RuleChain {
   readonly rules: readonly string[]
 }
 
-export type RulesFamily = 'ip' | 'ip6' | 'inet' | 'bridge'
+export type RulesFamily = 'ip' | 'ip6' | 'inet' | 'bridge' | 'arp'
 
 export interface Ruleset {
   readonly family: RulesFamily

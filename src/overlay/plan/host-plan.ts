@@ -7,6 +7,7 @@
 import type { Ruleset } from '../model/ruleset.ts'
 import { bridgeRuleset } from '../rules/bridge.ts'
 import { hostRuleset } from '../rules/host.ts'
+import { arpRuleset, withoutFib } from '../rules/unguarded.ts'
 import { IPV6 } from '../rules/words.ts'
 import { endpointsOn, servicesOn } from './cluster-groups.ts'
 import { desiredDevices, desiredLinks } from './desired.ts'
@@ -20,6 +21,7 @@ import { udpPortsOf, type UdpPorts } from './udp-ports.ts'
 /** A table that the host does not need is undefined. */
 export interface HostPlan {
   readonly links: HostLinks
+  /** The table for frames. Without anti-spoofing, its family is `arp`. */
   readonly bridge: Ruleset | undefined
   readonly host: Ruleset
   readonly host6: Ruleset | undefined
@@ -30,7 +32,11 @@ const NO_DEAD: Model['dead'] = new Map()
 
 export class HostPlanner {
   readonly #planOwn = rememberLast((model) => ({ devices: desiredDevices(model), bridge: planBridgeTable(model) }))
-  readonly #planIpTables = rememberLast(planIpTables)
+  readonly #planIpTables: (model: Model) => Omit<HostPlan, 'links' | 'bridge'> & Partial<Pick<HostPlan, 'bridge'>>
+
+  constructor(antiSpoofing = true) {
+    this.#planIpTables = rememberLast(antiSpoofing ? planIpTables : planUnguardedTables)
+  }
 
   describe(model: Model): HostPlan {
     const { devices, bridge } = this.#planOwn(withoutTasks(model))
@@ -47,6 +53,11 @@ export function planIpTables(model: Model): Pick<HostPlan, 'host' | 'host6' | 'u
   const input = hostRulesInput(model)
   const input6 = hostRulesInput6(model)
   return { host: hostRuleset(input), host6: input6 && hostRuleset(input6, IPV6), udpPorts: udpPortsOf(input, input6) }
+}
+
+function planUnguardedTables(model: Model): Omit<HostPlan, 'links'> {
+  const { host, host6, udpPorts } = planIpTables(model)
+  return { bridge: arpRuleset(host), host: withoutFib(host), host6: host6 && withoutFib(host6), udpPorts }
 }
 
 function withoutTasks(model: Model): Model {

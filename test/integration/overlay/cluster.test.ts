@@ -671,3 +671,29 @@ async function holdOn(cluster: Cluster, id: string): Promise<LineProcess> {
   }
   throw new Error(`no connection reached ${id}`)
 }
+
+it("without anti-spoofing, the cluster's network works with neither `fib` nor a table of the family `bridge`", async (t) => {
+  const lab = new Lab(2, { antiSpoofing: false })
+  t.after(() => lab.close())
+  const cluster = new Cluster(lab)
+  await Promise.all(lab.hosts.map((host) => host.start()))
+  const web = { serviceId: 'web', name: 'web', aliases: [], mode: 'vip' as const }
+  const ports = [{ protocol: 'tcp' as const, publishedPort: 8080, targetPort: 80 }]
+  cluster.services.push({ ...web, networkId: 'shop', virtualAddress: VIP, ports: [] })
+  cluster.services.push({ ...web, networkId: 'ingress', ports })
+  await cluster.run('w1', 1, 'web', { shop: '10.0.1.11', ingress: '10.255.1.1' })
+  await cluster.run('w2', 2, 'web', { shop: '10.0.1.21', ingress: '10.255.2.1' })
+  await cluster.serve('w1', 'w2')
+  await lab.server(lab.outside, 'outside')
+  const { netns } = cluster.host(1)
+
+  assert.deepEqual(names(await lab.ask(cluster.netns('w1'), 'tcp', VIP, 80, MANY)), ['w1', 'w2'])
+  assert.deepEqual(names(await lab.ask(lab.outside, 'tcp', '198.18.0.11', 8080, MANY)), ['w1', 'w2'])
+  assert.deepEqual(names(await lab.ask(netns, 'tcp', '127.0.0.1', 8080, MANY)), ['w1', 'w2'])
+  assert.deepEqual(await lab.ask(cluster.netns('w1'), 'tcp', '198.18.0.10', 80), ['outside 198.18.0.11'])
+  // The port is published only on the host's own addresses.
+  assert.deepEqual(await lab.ask(netns, 'tcp', '198.18.0.10', 8080), ['ERROR ECONNREFUSED'])
+  const instructions = sh(`nsenter --net=${netns} nft --debug=netlink list ruleset 2>&1`)
+  assert.match(instructions, /\[ match name addrtype /)
+  assert.doesNotMatch(instructions, /\[ (fib|numgen) |table bridge/)
+})

@@ -111,7 +111,7 @@ const STATEMENTS: readonly (readonly [words: string, compile: (rule: Compiler) =
   ['reject with icmpv6 type port-unreachable', (rule) => rule.put(x.rejectUnreachable6)],
   ['dnat ip to', (rule) => rule.natByMap()],
   ['dnat ip6 to', (rule) => rule.natByMap()],
-  ['dnat to numgen random mod', (rule) => rule.natAtRandom()],
+  ['dnat to jhash meta random mod', (rule) => rule.natAtRandom()],
   ['dnat to', (rule) => rule.natTo(rule.next())],
   ['snat to', (rule) => rule.natFrom(rule.next())],
   ['ct original zone set', (rule) => rule.putFromMap(x.setConnection(x.CT.zone, 0))],
@@ -134,6 +134,9 @@ const STATEMENTS: readonly (readonly [words: string, compile: (rule: Compiler) =
   ['ip saddr set ct original ip daddr', (rule) => rule.put(...x.restoreSource(false))],
   ['ip6 saddr set ct original ip6 daddr', (rule) => rule.put(...x.restoreSource(true))],
   ['fib saddr . iif oif missing', (rule) => rule.put(x.loadIsSymmetric, x.compare(Buffer.alloc(4), false))],
+  // nft has no syntax for the matches of iptables.
+  ['xt addrtype saddr local', (rule) => rule.put(x.matchLocal('source'))],
+  ['xt addrtype daddr local', (rule) => rule.put(x.matchLocal('destination'))],
 ]
 
 const LONGEST_SELECTOR = 3
@@ -348,7 +351,7 @@ class Compiler {
   }
 
   natAtRandom(): void {
-    this.put(x.randomNumber(Number(this.next())))
+    this.put(...x.randomNumber(Number(this.next())))
     this.#expect('map')
     this.put(x.lookupMap(this.#anonymousMap(TYPES.integer, this.#address), 'value'))
     this.#natPort(this.#tokens[this.#at]?.startsWith(':') === true ? this.next().slice(1) : undefined)
@@ -391,6 +394,7 @@ const caches: Readonly<Record<RulesFamily, Map<string, CompiledRule>>> = {
   ip6: new Map(),
   inet: new Map(),
   bridge: new Map(),
+  arp: new Map(),
 }
 
 /**

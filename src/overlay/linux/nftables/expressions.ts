@@ -236,11 +236,24 @@ export const addToSet = (operation: number, set: string, rate: Rate | undefined)
     if (rate !== undefined) w.nest(7, (inner) => writeExpression(inner, 'limit', (data) => writeRate(data, rate)))
   })
 
-const NUMGEN_RANDOM = 1
-export const randomNumber = (modulus: number): Expression =>
-  expression('numgen', (w) =>
-    w.attrU32BE(1, registerAt(0)).attrU32BE(2, modulus).attrU32BE(3, NUMGEN_RANDOM).attrU32BE(4, 0),
-  )
+const META_RANDOM = 24
+/** nft gives the input of a hash the second whole register. */
+const HASH_INPUT_SLOT = 4
+/** Loads a random number below `modulus` into the first slot. */
+export const randomNumber = (modulus: number): readonly Expression[] => [
+  loadMeta(META_RANDOM, HASH_INPUT_SLOT),
+  expression('hash', (w) =>
+    w.attrU32BE(1, registerAt(HASH_INPUT_SLOT)).attrU32BE(2, registerAt(0)).attrU32BE(3, 4).attrU32BE(4, modulus),
+  ),
+]
+
+const XT_ADDRTYPE_LOCAL = 4
+/** Ends the rule unless this address of the packet is one of the host's. Source: linux/netfilter/xt_addrtype.h. */
+export function matchLocal(address: 'source' | 'destination'): Expression {
+  const info = Buffer.alloc(8)
+  info.writeUInt16LE(XT_ADDRTYPE_LOCAL, address === 'source' ? 0 : 2)
+  return expression('match', (w) => w.attrString(1, 'addrtype').attrU32BE(2, 1).attr(3, info))
+}
 
 const NAT_SNAT = 0
 const NAT_DNAT = 1

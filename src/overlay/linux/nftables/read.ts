@@ -59,7 +59,7 @@ const NF_INET_FORWARD = 2
 const NF_DROP = 0
 /** nft's names of address families. Families without a forward hook are left out. */
 const FAMILY_NAMES: Readonly<Record<number, string>> = { 1: 'inet', 2: 'ip', 7: 'bridge', 10: 'ip6' }
-export const FAMILY_NUMBERS = { inet: 1, ip: 2, bridge: 7, ip6: 10 } as const
+export const FAMILY_NUMBERS = { inet: 1, ip: 2, arp: 3, bridge: 7, ip6: 10 } as const
 
 /** Returns the number of transactions that have changed the namespace's nftables. */
 export function rulesGeneration(socket: NetlinkSocket): number {

@@ -78,8 +78,9 @@ export const NFT_SET_DYNAMIC = 0x20
 const NFT_DATA_VERDICT = 0xffff_ff00
 
 /** Numbers of the address families and hooks (`enum nf_inet_hooks`, which bridges use as well). */
-const FAMILIES = { inet: 1, ip: 2, bridge: 7, ip6: 10 } as const
+const FAMILIES = { inet: 1, ip: 2, arp: 3, bridge: 7, ip6: 10 } as const
 const HOOKS: Readonly<Record<string, number>> = { prerouting: 0, input: 1, forward: 2, output: 3, postrouting: 4 }
+const ARP_HOOKS: typeof HOOKS = { input: 0, output: 1 }
 
 /**
  * Maximum number of elements per message. An attribute has at most 64 KiB, and an element of the plane's sets has at
@@ -283,12 +284,13 @@ class CommandEncoder {
    */
   #addChain(chain: string, hook: string | undefined): void {
     const [, type = '', , at = '', , priority = ''] = hook?.split(' ') ?? []
+    const hooks = this.#change.family === 'arp' ? ARP_HOOKS : HOOKS
     this.#put(NFT_MSG_NEWCHAIN, NLM_F_CREATE, (writer) => {
       writer.attrString(NFTA_CHAIN_NAME, chain)
       if (hook === undefined) return
       writer.attrString(NFTA_CHAIN_TYPE, type)
       writer.nest(NFTA_CHAIN_HOOK, (place) =>
-        place.attrU32BE(NFTA_HOOK_NUMBER, HOOKS[at] ?? -1).attrU32BE(NFTA_HOOK_PRIORITY, Number(priority)),
+        place.attrU32BE(NFTA_HOOK_NUMBER, hooks[at] ?? -1).attrU32BE(NFTA_HOOK_PRIORITY, Number(priority)),
       )
     })
   }
