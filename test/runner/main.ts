@@ -18,7 +18,7 @@ const USAGE = `usage: npm test -- [OPTION...] [PART | FEATURE | DIRECTORY | FILE
   --minutes N   start no further file after N minutes
   --complete    fail if a test is left out, or is skipped without an entry in test/skips.json
   --no-repeat   give no second attempt to a file that has run out of time
-  --verbose     also print the output of files that pass
+  --verbose     also print the output of files that pass, and name every file that is left out
   --list        only print what would run
 
 default: ${DEFAULT_PARTS.join(' ')}

@@ -1,8 +1,8 @@
 /**
  * Finds what tests need, and what this machine lacks.
  *
- * A need is `linux`, `namespaces`, `git-history` or the name of a program. A module declares its needs in a comment
- * such as `// Needs: restic rclone`, and a test file has the needs of all modules that it imports.
+ * A need is `linux`, `namespaces`, `gnu-tar`, `git-history` or the name of a program. A module declares its needs in a
+ * comment such as `// Needs: restic rclone`, and a test file has the needs of all modules that it imports.
  */
 import { spawnSync } from 'node:child_process'
 import { existsSync, readFileSync } from 'node:fs'
@@ -76,6 +76,10 @@ const SYSTEM_PROBES: Readonly<Record<string, () => string | undefined>> = {
   namespaces() {
     const { status, stderr } = spawnSync(join(ROOT, 'deploy/hosts/check.sh'), { encoding: 'utf8' })
     return status === 0 ? undefined : stderr.trim()
+  },
+  'gnu-tar'() {
+    const { stdout, error } = spawnSync('tar', ['--version'], { encoding: 'utf8' })
+    return error === undefined && stdout.includes('GNU tar') ? undefined : "this system's tar is not GNU tar"
   },
   'git-history'() {
     const { status } = spawnSync('git', ['-C', ROOT, 'cat-file', '-e', `${PREVIOUS_COMMIT}^{commit}`])

@@ -12,7 +12,7 @@ export interface SummaryOptions {
   readonly leftOut: readonly Skip[]
   /** If true, the run fails for anything that is left out, and for skips that test/skips.json does not list. */
   readonly mustBeComplete: boolean
-  /** If true, the output of files that pass is printed too. */
+  /** If true, the output of files that pass is printed too, and every name that is left out. */
   readonly isVerbose: boolean
   print(text: string): void
 }
@@ -48,7 +48,7 @@ export class Summary {
    * @param postponed the names of the results for which there was no time
    */
   finish(postponed: readonly string[] = []): 'passed' | 'failed' {
-    const { print, mustBeComplete } = this.#options
+    const { print, mustBeComplete, isVerbose } = this.#options
     const results = [...this.#results]
     const missing = this.#findMissing().filter((name) => !postponed.includes(name))
     const leftOut = [...this.#options.leftOut, ...results.flatMap(({ skips }) => skips.filter(isUnlisted))]
@@ -56,7 +56,7 @@ export class Summary {
     print('')
     for (const name of this.#unstable) print(`UNSTABLE: ${name} ran out of time beside other files, and passed alone`)
     for (const [reason, skips] of Map.groupBy(leftOut, (skip) => skip.reason))
-      print(`left out: ${formatNames(skips.map(({ name }) => name))}\n${indent(`because ${reason}`)}`)
+      print(`left out: ${formatNames(skips.map(({ name }) => name), isVerbose ? Infinity : MAX_NAMES)}\n${indent(`because ${reason}`)}`)
     if (mustBeComplete && leftOut.length > 0) print('FAILED: this run may leave out only what test/skips.json lists')
     if (postponed.length > 0) print(`the time is up, and these are still due: ${formatNames(postponed)}`)
     if (missing.length > 0) print(`FAILED: there is no result of ${formatNames(missing)}`)
@@ -100,9 +100,9 @@ function formatLine(result: Result): string {
   return `${hasFailed(result) ? 'FAIL' : 'ok  '} ${seconds} s  ${name} (${passed}/${ran}${skipped})`
 }
 
-function formatNames(names: readonly string[]): string {
-  const first = names.slice(0, MAX_NAMES).join(', ')
-  return names.length > MAX_NAMES ? `${first} and ${names.length - MAX_NAMES} more` : first
+function formatNames(names: readonly string[], limit = MAX_NAMES): string {
+  const first = names.slice(0, limit).join(', ')
+  return names.length > limit ? `${first} and ${names.length - limit} more` : first
 }
 
 function indent(text: string): string {

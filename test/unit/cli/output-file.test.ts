@@ -1,7 +1,6 @@
 import assert from 'node:assert/strict'
-import { execFileSync } from 'node:child_process'
 import { once } from 'node:events'
-import { mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs'
+import { mkdtempSync, readdirSync, readFileSync, rmSync, statSync } from 'node:fs'
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
 import { join } from 'node:path'
 import { Readable } from 'node:stream'
@@ -29,7 +28,7 @@ test('a file is replaced atomically', async () => {
 
 test('a device is written to as it is', async () => {
   await writeOutput(Readable.from([Buffer.from('gone')]), '/dev/null')
-  assert.match(execFileSync('stat', ['--format=%F', '/dev/null'], { encoding: 'utf8' }), /character special file/)
+  assert.ok(statSync('/dev/null').isCharacterDevice())
 })
 
 test('errors name the path that the user gave', async () => {

@@ -1,3 +1,4 @@
+// Needs: gnu-tar
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { mkdtempSync, rmSync } from 'node:fs'
