@@ -1,54 +1,52 @@
 #!/usr/bin/env bash
-# Starts a cluster of three managers and two workers on this machine, each in its own network namespace, and deploys a
-# demo service. `deploy/quickstart.sh down` removes everything. Needs root, npm, and Debian 12 or a similar system.
-# Installs all other packages.
+# Starts a cluster on this machine. As root on Debian or a similar system, the nodes are namespaces, and this script
+# installs what they need. Everywhere else, they are containers of Docker. quickstart/main.ts does the rest for both.
+#
+# This file and quickstart/containers.sh also run on macOS, which has bash 3.2 and no GNU tools.
 set -euo pipefail
-cd "$(dirname "$(readlink -f "$0")")/.."
+script=$0
+while [ -L "$script" ]; do
+  target=$(readlink "$script")
+  case $target in /*) script=$target ;; *) script=$(dirname "$script")/$target ;; esac
+done
+CDPATH='' cd -P "$(dirname "$script")/.."
 
-step() { printf '\033[1m==>\033[0m %s\n' "$*"; }
+step() { printf '\033[1m==>\033[0m %s\n' "$*" >&2; }
 fail() { printf 'quickstart: %s\n' "$*" >&2; exit 1; }
 
-# Maps each command to its Debian package.
-declare -A packages=([crun]=crun [conmon]=conmon [tini-static]=tini [haproxy]=haproxy [restic]=restic [rclone]=rclone [nft]=nftables [ip]=iproute2 [nsenter]=util-linux [busybox]=busybox-static [tar]=tar [rsync]=rsync [bwrap]=bubblewrap [btrfs]=btrfs-progs [xz]=xz-utils [zstd]=zstd [bzip2]=bzip2 [curl]=curl)
-install_packages() {
-  local missing=()
-  for command in "${!packages[@]}"; do
-    command -v "$command" >/dev/null || missing+=("${packages[$command]}")
-  done
-  [ ${#missing[@]} -eq 0 ] && return
-  command -v apt-get >/dev/null || fail "please install: ${missing[*]}"
-  step "installing ${missing[*]}"
-  apt-get update -qq || true
-  DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${missing[@]}" >/dev/null
-}
-
-build() {
-  local newest
-  newest=$(find src dashboard proto/gen scripts/build.ts package-lock.json -newer dist/essaimd.js -print -quit 2>/dev/null || echo none)
-  if [ ! -e dist/essaimd.js ] || [ -n "$newest" ]; then
-    step 'building'
-    node_modules/node/bin/node scripts/build.ts
-  fi
-}
-
-case "${1:-up}" in
-  up | down | status | stop | start)
-    cause=$(deploy/hosts/check.sh 2>&1) || fail "$cause"
-    install_packages
-    scripts/install-modules.sh
-    [ "${1:-up}" = up ] && build
-    exec node_modules/node/bin/node deploy/quickstart/main.ts "${1:-up}" "${2:-}"
-    ;;
+command=${1:-up}
+case $command in
+  up | bare | env | status | shell | log | stop | start | down) ;;
   -h | --help | help)
-    cat <<'EOF'
-usage: deploy/quickstart.sh [up|down|status|stop NODE|start NODE]
+    cat <<'USAGE'
+usage: deploy/quickstart.sh [COMMAND]
 
-  up      install what is missing, start the cluster and the demo services (the default)
-  status  show the nodes, the services and a new link to the dashboard
-  stop    switch off one node, as if its power failed
-  start   switch it on again
-  down    stop the cluster and remove all its data
-EOF
+  up          start a cluster of five nodes with demo services (the default)
+  bare        start three nodes that are in no cluster
+  env [NODE]  print the variables that point docker and essaim at a node: eval "$(deploy/quickstart.sh env)"
+  status      show the nodes, the services and a new link to the dashboard
+  shell NODE  open a shell on a node
+  log NODE    show the end of the log of its essaimd
+  stop NODE   switch off a node, as if its power failed
+  start NODE  switch it on again
+  down        remove the nodes and all their data
+USAGE
+    exit
     ;;
-  *) fail "unknown command '$1': up, down, status, stop or start" ;;
+  *) fail "unknown command '$command': up, bare, env, status, shell, log, stop, start or down" ;;
 esac
+
+# Prints why the nodes cannot be namespaces of this machine. Prints nothing if they can.
+find_obstacle() {
+  deploy/hosts/check.sh 2>&1 || return 0
+  command -v apt-get >/dev/null || command -v conmon >/dev/null || echo 'this system has no apt-get'
+}
+
+obstacle=$(find_obstacle)
+if [ -z "$obstacle" ]; then
+  source deploy/quickstart/namespaces.sh
+else
+  [ ! -e /var/lib/essaim-quickstart ] || fail 'root has started a cluster on this machine: use sudo'
+  source deploy/quickstart/containers.sh
+fi
+run "$command" "${2:-}"

@@ -24,6 +24,8 @@ declare -A packages=(
 )
 # Additional packages for `npm run test:systems`, `npm run release` and test/long.
 [[ ! ${1:-} =~ ^(systems|long)$ ]] || packages+=([debootstrap]=debootstrap [apt-ftparchive]=apt-utils [gpg-agent]=gnupg [dumb-init]=dumb-init [catatonit]=catatonit)
+# Additional packages for `npm run test:laptop`.
+[ "${1:-}" != laptop ] || packages+=([debootstrap]=debootstrap)
 # Additional packages for `npm run bench`.
 [ "${1:-}" != bench ] || packages+=([wrk]=wrk [iperf3]=iperf3 [etcd]=etcd-server [caddy]=caddy)
 # from_debian_13 PATH TARGET PACKAGE...: unpacks packages of Debian 13, and moves PATH of their files to TARGET in a

@@ -3,26 +3,26 @@ import { execFileSync } from 'node:child_process'
 import { closeSync, constants, openSync, readFileSync, rmSync, writeFileSync, writeSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
-import type { HostNetwork } from '../hosts/index.ts'
+import type { Command, Hosts } from './hosts.ts'
 
 const LINK_DEADLINE_MS = 60_000
 
 /**
  * Returns a new one-time link. Starts the command if it is not running.
  *
- * @param essaim the program, with the flags that choose a manager
+ * @param essaim the client, pointed at a manager
  */
-export async function requestLink(network: HostNetwork, essaim: readonly string[]): Promise<string> {
-  const keys = join(network.options.stateDir, 'dashboard.in')
-  const output = join(network.options.stateDir, 'dashboard.out')
+export async function requestLink(hosts: Hosts, essaim: Command): Promise<string> {
+  const keys = join(hosts.stateDir, 'dashboard.in')
+  const output = join(hosts.stateDir, 'dashboard.out')
   // A link gives the privileges of root. The command appends, so this also removes the earlier links.
   writeFileSync(output, '', { mode: 0o600 })
   if (!pressEnter(keys)) {
     rmSync(keys, { force: true })
-    execFileSync('mkfifo', ['--mode=600', keys])
+    execFileSync('mkfifo', ['-m', '600', keys])
     // The command also holds the pipe's other end, so that its input never ends.
     const script = 'keys=$1 output=$2; shift 2; exec "$@" dashboard <>"$keys" >>"$output" 2>&1'
-    network.spawnOnMachine(['sh', '-c', script, 'sh', keys, output, ...essaim])
+    hosts.spawnDashboard(['sh', '-c', script, 'sh', keys, output, ...essaim])
   }
   const deadline = performance.now() + LINK_DEADLINE_MS
   while (performance.now() < deadline) {

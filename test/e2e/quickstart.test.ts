@@ -35,14 +35,11 @@ async function essaim(...args: readonly string[]): Promise<string> {
 
 /** Runs the tutorial's commands for a lost machine, and then those of the README. */
 async function assertReadmeWorks(): Promise<void> {
-  const commands = commandsOf(join(ROOT, 'README.md')).get('Try it') ?? []
+  const [, pointAtCluster = '', ...commands] = commandsOf(join(ROOT, 'README.md')).get('Try it') ?? []
   const lostMachine = commandsOf(join(ROOT, 'docs/tutorial.md')).get('Lose a machine') ?? []
-  const lines = [...lostMachine, ...commands.slice(1, commands.indexOf('npm test'))]
-  const script = [`cd ${ROOT}`, 'PATH=$PWD/bin:$PATH', 'docker() { essaim "$@"; }', ...lines, 'rm -r /tmp/hello'].join(
-    '\n',
-  )
-  const env = { DOCKER_HOST: 'unix:///run/essaim/manager1.sock' }
-  const { status, stdout, stderr } = await runCommand('bash', ['-ec', script], { env, timeoutMs: 240_000 })
+  const lines = [pointAtCluster, ...lostMachine, ...commands.slice(0, commands.indexOf('npm test'))]
+  const script = [`cd ${ROOT}`, 'docker() { essaim "$@"; }', ...lines, 'rm -r /tmp/hello'].join('\n')
+  const { status, stdout, stderr } = await runCommand('bash', ['-ec', script], { timeoutMs: 240_000 })
   assert.equal(status, 0, stdout + stderr)
   assert.match(stdout, /visit 1 on node (\w+)$.*switched off.*visit 2 on node \1$.*visit 3 on node (?!\1)/ms)
   assert.match(

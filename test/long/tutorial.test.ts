@@ -14,7 +14,7 @@ test('the commands of the tutorial print what it says', async () => {
   const load = `essaim load --input ${await buildImage('postgres')}`
   const script = [`cd ${ROOT}`, ...start, load, ...later.flat()].join('\n')
   // A failed run must not leave its files for the next one.
-  const ownFiles = 'trap "rm -rf /tmp/guestbook /tmp/guestbook-backups" EXIT'
+  const ownFiles = 'trap "rm -rf /tmp/guestbook" EXIT'
   const { status, stdout, stderr } = await runCommand('bash', ['-ec', `${ownFiles}\n${script}`], { timeoutMs: 900_000 })
   console.log(stdout)
   assert.equal(status, 0, stderr)

@@ -56,7 +56,12 @@ export class Summary {
     print('')
     for (const name of this.#unstable) print(`UNSTABLE: ${name} ran out of time beside other files, and passed alone`)
     for (const [reason, skips] of Map.groupBy(leftOut, (skip) => skip.reason))
-      print(`left out: ${formatNames(skips.map(({ name }) => name), isVerbose ? Infinity : MAX_NAMES)}\n${indent(`because ${reason}`)}`)
+      print(
+        `left out: ${formatNames(
+          skips.map(({ name }) => name),
+          isVerbose ? Infinity : MAX_NAMES,
+        )}\n${indent(`because ${reason}`)}`,
+      )
     if (mustBeComplete && leftOut.length > 0) print('FAILED: this run may leave out only what test/skips.json lists')
     if (postponed.length > 0) print(`the time is up, and these are still due: ${formatNames(postponed)}`)
     if (missing.length > 0) print(`FAILED: there is no result of ${formatNames(missing)}`)

@@ -17,7 +17,7 @@ export function balanceRules(backends: readonly string[], port?: number): readon
   const plain = `${guard}dnat to ${first}${suffix}`
   if (backends.length === 1) return [plain]
   const choices = backends.map((backend, index) => `${index} : ${backend}`).join(', ')
-  // `numgen random` would do the same, but the kernel of Docker Desktop lacks it.
+  // `numgen random` would do the same, but the kernel of LinuxKit, the base of Docker Desktop, lacks it.
   return [`${guard}dnat to jhash meta random mod ${backends.length} map { ${choices} }${suffix}`, plain]
 }
 

@@ -22,10 +22,13 @@ test('in an unprivileged container, the runner runs what it can, and a complete 
   assert.equal((await runUnprivileged(...command, '--complete')).status, 1)
 })
 
-test('in an unprivileged container, the quick start prints the one cause', async () => {
+test('in an unprivileged container, the quick start says what each kind of hosts lacks', async () => {
   const { status, stdout, stderr } = await runUnprivileged(join(ROOT, 'deploy/quickstart.sh'))
   assert.equal(status, 1)
-  assert.match(stdout + stderr, /^quickstart: root may not create namespaces here.*--privileged\n$/)
+  assert.match(
+    stdout + stderr,
+    /^quickstart: Docker .*\. Without Docker, root may not create namespaces here.*--privileged\n$/,
+  )
 })
 
 for (const [what, body, hasFailed] of [

@@ -1,0 +1,170 @@
+/** The quick start of a user who has only Docker and git. The tests build on each other. */
+import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { existsSync, readdirSync, rmSync, statSync } from 'node:fs'
+import { createServer } from 'node:http'
+import { join } from 'node:path'
+import { after, before, test } from 'node:test'
+import { setTimeout as delay } from 'node:timers/promises'
+import { buildImage } from '../apps/images.ts'
+import { DOCKER, eventually, ROOT, runCommand } from '../kit/cluster.ts'
+import { followCourse } from '../kit/course.ts'
+import { commandsOf } from '../kit/page.ts'
+import { Laptop, SAVED_IMAGE } from './laptop.ts'
+import { serveRegistries } from './registries.ts'
+
+const IN_CLUSTER = 'eval "$(deploy/quickstart.sh env)"'
+const NODES = '$(docker ps --all --quiet)'
+const RECOVERY_TIMEOUT_MS = 300_000
+/** Longer than every timeout after which a node or a leader counts as lost. */
+const SLEEP_MS = 60_000
+
+const laptop = new Laptop()
+const registries = await serveRegistries(process.env['ESSAIM_TEST_RELAYS'] ?? assert.fail('run npm run test:laptop'))
+const stateDir = join(laptop.home, '.local/state/essaim-quickstart')
+
+async function runAsRoot(program: string, ...args: readonly string[]): Promise<string> {
+  const { status, stdout, stderr } = await runCommand(program, args, { timeoutMs: 600_000 })
+  assert.equal(status, 0, stderr)
+  return stdout.trim()
+}
+
+before(async () => {
+  await laptop.startDocker()
+  const base = await runAsRoot(join(import.meta.dirname, 'base-image.sh'))
+  if ((await laptop.run('docker image inspect debian:12-slim')).status !== 0)
+    await runAsRoot(DOCKER, 'import', base, 'debian:12-slim')
+})
+
+after(async () => {
+  await laptop.run('deploy/quickstart.sh down')
+  registries.close()
+  await laptop.remove()
+})
+
+/** Returns the number of this visit of the counter, once all nodes and tasks are back. */
+async function countVisit(): Promise<number> {
+  const isHealthy = async (): Promise<boolean> => {
+    // The tutorial's migration is a job, which has no running task.
+    const lists = 'docker node ls; docker service ls --filter mode=replicated'
+    const { stdout } = await laptop.run(`${IN_CLUSTER}; ${lists}; curl -sf localhost:8080`)
+    return stdout.match(/ Ready /g)?.length === 5 && !/ (\d+)\/(?!\1 )/.test(stdout) && stdout.includes('serves client')
+  }
+  await eventually('a healthy cluster', isHealthy, RECOVERY_TIMEOUT_MS)
+  const page = await laptop.succeed('curl -sf --retry 9 --retry-all-errors http://localhost:8081/')
+  return Number(/^visit (\d+)/.exec(page)?.[1])
+}
+
+async function assertDashboardNeedsLink(output: string): Promise<void> {
+  const [, origin = '', Code] = /(http:\/\/127\.0\.0\.1:\d+)\/#login=(\S+)\n$/.exec(output) ?? assert.fail(output)
+  assert.equal((await fetch(`${origin}/v1.47/nodes`)).status, 401)
+  const login = await fetch(`${origin}/login`, { method: 'POST', headers: { origin }, body: JSON.stringify({ Code }) })
+  const { Token } = (await login.json()) as { Token: string }
+  const nodes = await fetch(`${origin}/v1.47/nodes`, { headers: { authorization: `Bearer ${Token}` } })
+  assert.equal(((await nodes.json()) as unknown[]).length, 5)
+}
+
+test('a fresh checkout starts a cluster with a dashboard, although another program has one of its ports', async (t) => {
+  const other = createServer().listen(8089, '127.0.0.1')
+  await once(other, 'listening')
+  t.after(() => other.close())
+  const output = await laptop.succeed('deploy/quickstart.sh')
+  assert.equal(output.match(/→ task demo_web/g)?.length, 5)
+  assert.match(output, /other programs had them at the start: 8089$/m)
+  await assertDashboardNeedsLink(output)
+  assert.equal(existsSync(join(laptop.checkout, 'node_modules')), false)
+  await laptop.succeed('docker images')
+  await runAsRoot(DOCKER, 'save', '--output', SAVED_IMAGE, 'essaim-quickstart')
+})
+
+test('the nodes publish only on the loopback, get no file of the laptop, and demand a client certificate', async () => {
+  const listed = await laptop.succeed(`docker inspect --format '{{json .HostConfig.PortBindings}}' ${NODES}`)
+  assert.deepEqual(new Set(listed.match(/"HostIp":"[^"]*"/g)), new Set(['"HostIp":"127.0.0.1"']))
+  const mounts = await laptop.succeed(`docker inspect --format '{{range .Mounts}}{{.Type}} {{end}}' ${NODES}`)
+  assert.deepEqual(new Set(mounts.match(/\w+/g)), new Set(['volume']))
+
+  const keys = join(stateDir, 'keys')
+  const ping = `curl -sSf --cacert ${keys}/ca.pem https://127.0.0.1:23711/_ping`
+  assert.equal(await laptop.succeed(`${ping} --cert ${keys}/cert.pem --key ${keys}/key.pem`), 'OK')
+  assert.match((await laptop.run(ping)).stderr, /certificate required|reset by peer/)
+  assert.notEqual((await laptop.run('curl -sf http://127.0.0.1:23711/_ping')).status, 0)
+  assert.equal(statSync(stateDir).mode & 0o077, 0)
+})
+
+test('the examples of the README work', async () => {
+  const commands = commandsOf(join(ROOT, 'README.md')).get('Try it') ?? []
+  const output = await laptop.succeed(commands.slice(0, commands.indexOf('npm test')).join('\n'))
+  assert.match(output, /already running.*^Hello, cluster$.*^Hello, world$/ms)
+})
+
+test('the commands of the tutorial print what it says', async () => {
+  const listResponses = (text: string): readonly string[] => text.match(/Guests: .*|visit \d/g) ?? []
+  const [start = [], ...later] = commandsOf(join(ROOT, 'docs/tutorial.md')).values()
+  const load = `essaim load --input ${await buildImage('postgres')}`
+  const script = [...start, load, ...later.slice(0, -1).flat()].join('\n')
+  assert.deepEqual(listResponses(await laptop.succeed(script)), listResponses(script))
+})
+
+test("containers use the name server of the laptop's Docker, and replicated volumes find a loop device", async () => {
+  const lookup = await laptop.succeed(`${IN_CLUSTER}; docker run --rm essaim/demo:1 nslookup -type=a worker2.`)
+  assert.match(lookup, /198\.18\.55\.22/)
+  const mount = '--mount source=kept,target=/data,volume-driver=replicated'
+  await laptop.succeed(`${IN_CLUSTER}; essaim service create --quiet --name kept ${mount} essaim/demo:1`)
+})
+
+test('the cluster keeps its data and its dashboard when Docker restarts', async () => {
+  const visit = await countVisit()
+  await laptop.stopDocker()
+  assert.match((await laptop.run('deploy/quickstart.sh')).stderr, /Docker does not respond at unix:.*: start it/)
+  await laptop.startDocker()
+  assert.equal(await countVisit(), visit + 1)
+  await assertDashboardNeedsLink(await laptop.succeed('deploy/quickstart.sh status'))
+})
+
+test('the cluster keeps its data when all nodes sleep', async () => {
+  const visit = await countVisit()
+  await laptop.succeed(`docker pause ${NODES}`)
+  await delay(SLEEP_MS)
+  await laptop.succeed(`docker unpause ${NODES}`)
+  assert.equal(await countVisit(), visit + 1)
+  await laptop.succeed(`${IN_CLUSTER}; docker service scale demo_web=4`)
+})
+
+test('a user who has lost the keys is not given an empty cluster', async () => {
+  const lost = await laptop.run('XDG_STATE_HOME=$HOME/elsewhere deploy/quickstart.sh')
+  assert.match(lost.stderr, /Docker has the data of a quick start whose keys are not in/)
+})
+
+test('`down` removes everything, also in a terminal that points at the cluster', async () => {
+  await laptop.succeed(`${IN_CLUSTER}; deploy/quickstart.sh down; deploy/quickstart.sh down`)
+  assert.equal(await laptop.succeed('docker ps -aq; docker volume ls -q; docker network ls -q -f type=custom'), '')
+  assert.equal(await laptop.succeed("docker images --format '{{.Repository}}'"), 'debian\n')
+  assert.deepEqual(readdirSync(join(stateDir, '..')), [])
+  const isGone = async (): Promise<boolean> => !(await laptop.run('ps -eww -o command')).stdout.includes(stateDir)
+  await eventually('the dashboard to end', isGone)
+})
+
+test('a student follows the guide for courses', async () => {
+  await followCourse((script, input) => laptop.succeed(script, input))
+  await laptop.succeed('deploy/quickstart.sh down')
+})
+
+test('an engine that reports to be rootless is refused, and so is one on another machine', async (t) => {
+  const socket = join(laptop.home, 'rootless.sock')
+  const engine = createServer((_request, response) => response.end('{"SecurityOptions":["name=rootless"]}'))
+  await once(engine.listen({ path: socket, writableAll: true }), 'listening')
+  t.after(() => engine.close())
+  assert.match(
+    (await laptop.run(`DOCKER_HOST=unix://${socket} deploy/quickstart.sh`)).stderr,
+    /this Docker is rootless/,
+  )
+  assert.match((await laptop.run('DOCKER_HOST=ssh://server deploy/quickstart.sh')).stderr, /must run on this machine/)
+})
+
+test('without Docker, the quick start says what to install', async (t) => {
+  t.after(() => runAsRoot('ln', '-s', DOCKER, join(laptop.commands, 'docker')))
+  rmSync(join(laptop.commands, 'docker'))
+  const { status, stderr } = await laptop.run('deploy/quickstart.sh')
+  assert.equal(status, 1)
+  assert.match(stderr, /^quickstart: Docker is missing: install Docker Desktop/)
+})
