@@ -2031,6 +2031,22 @@ export interface Task {
   readonly isMoveCandidate?:
     | boolean
     | undefined;
+  /**
+   * The next three only improve the pace of moves and updates, so an earlier version may drop them.
+   * When its replica last ceased to be ready, or began to be replaced. The other replicas wait only for a limited time
+   * after that. Absent until the first task of a slot has been ready.
+   */
+  readonly unreadySinceMs?:
+    | number
+    | undefined;
+  /** It replaces tasks that had no node, or whose node was down. No update waits until it has one. */
+  readonly hadNoNode?:
+    | boolean
+    | undefined;
+  /** It is about to move, so its node reports `TaskLinks.sockets`. They become its successor's `awaited_sockets`. */
+  readonly reportsSockets?:
+    | boolean
+    | undefined;
   /** The task of the same slot that this one replaces. Absent before feature level 9. */
   readonly predecessor?:
     | Task_Predecessor
@@ -2046,7 +2062,10 @@ export interface Task_Predecessor {
   readonly kills: number;
   /** After such a kill: the most memory that one of these tasks has used. */
   readonly usedBytes: number;
-  /** The predecessor is healthy, and leaves a node that is short of memory, or has too many replicas. */
+  /**
+   * An optional move: the predecessor could stay, but leaves a node that is short of memory, or has too many
+   * replicas.
+   */
   readonly isMove: boolean;
   readonly isRebalance?:
     | boolean
@@ -3214,11 +3233,8 @@ export interface Upgrade_File {
   readonly nodeId: string;
 }
 
-/** The tasks that must leave a node before its reboot. */
+/** Tells the orchestrator to empty a node for its reboot. */
 export interface Eviction {
-  readonly taskIds: readonly string[];
-  /** Also the tasks of global services. They leave last. */
-  readonly global: boolean;
 }
 
 /** What `essaim alert add` sets. The alerts themselves are not in the store: see src/monitoring/alerts. */
@@ -14781,6 +14797,9 @@ function createBaseTask(): Task {
     stopTimeoutSeconds: undefined,
     needsConfirmation: undefined,
     isMoveCandidate: undefined,
+    unreadySinceMs: undefined,
+    hadNoNode: undefined,
+    reportsSockets: undefined,
     predecessor: undefined,
     oneOff: undefined,
   };
@@ -14922,6 +14941,15 @@ export const Task = {
     }
     if (message.isMoveCandidate !== undefined) {
       writer.uint32(1368).bool(message.isMoveCandidate);
+    }
+    if (message.unreadySinceMs !== undefined) {
+      writer.uint32(4480).int64(message.unreadySinceMs);
+    }
+    if (message.hadNoNode !== undefined) {
+      writer.uint32(4488).bool(message.hadNoNode);
+    }
+    if (message.reportsSockets !== undefined) {
+      writer.uint32(4496).bool(message.reportsSockets);
     }
     if (message.predecessor !== undefined) {
       Task_Predecessor.encode(message.predecessor, writer.uint32(1362).fork()).ldelim();
@@ -15254,6 +15282,27 @@ export const Task = {
 
           message.isMoveCandidate = reader.bool();
           continue;
+        case 560:
+          if (tag !== 4480) {
+            break;
+          }
+
+          message.unreadySinceMs = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 561:
+          if (tag !== 4488) {
+            break;
+          }
+
+          message.hadNoNode = reader.bool();
+          continue;
+        case 562:
+          if (tag !== 4496) {
+            break;
+          }
+
+          message.reportsSockets = reader.bool();
+          continue;
         case 170:
           if (tag !== 1362) {
             break;
@@ -15348,6 +15397,9 @@ export const Task = {
     message.stopTimeoutSeconds = object.stopTimeoutSeconds ?? undefined;
     message.needsConfirmation = object.needsConfirmation ?? undefined;
     message.isMoveCandidate = object.isMoveCandidate ?? undefined;
+    message.unreadySinceMs = object.unreadySinceMs ?? undefined;
+    message.hadNoNode = object.hadNoNode ?? undefined;
+    message.reportsSockets = object.reportsSockets ?? undefined;
     message.predecessor = (object.predecessor !== undefined && object.predecessor !== null)
       ? Task_Predecessor.fromPartial(object.predecessor)
       : undefined;
@@ -24392,17 +24444,11 @@ export const Upgrade_File = {
 };
 
 function createBaseEviction(): Eviction {
-  return { taskIds: [], global: false };
+  return {};
 }
 
 export const Eviction = {
-  encode(message: Eviction, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
-    for (const v of message.taskIds) {
-      writer.uint32(10).string(v!);
-    }
-    if (message.global !== false) {
-      writer.uint32(16).bool(message.global);
-    }
+  encode(_: Eviction, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
     return writer;
   },
 
@@ -24413,20 +24459,6 @@ export const Eviction = {
     while (reader.pos < end) {
       const tag = reader.uint32();
       switch (tag >>> 3) {
-        case 1:
-          if (tag !== 10) {
-            break;
-          }
-
-          message.taskIds.push(reader.string());
-          continue;
-        case 2:
-          if (tag !== 16) {
-            break;
-          }
-
-          message.global = reader.bool();
-          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -24439,10 +24471,8 @@ export const Eviction = {
   create(base?: DeepPartial<Eviction>): Eviction {
     return Eviction.fromPartial(base ?? {});
   },
-  fromPartial(object: DeepPartial<Eviction>): Eviction {
+  fromPartial(_: DeepPartial<Eviction>): Eviction {
     const message = createBaseEviction() as any;
-    message.taskIds = object.taskIds?.map((e) => e) || [];
-    message.global = object.global ?? false;
     return message;
   },
 };

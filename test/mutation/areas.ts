@@ -28,7 +28,11 @@ export const AREAS: Readonly<Record<string, Area>> = {
     tests: ['unit/shared/memory/*', 'unit/manager/{estimates/*,orchestrator/kills}'],
   },
   moves: {
-    sources: ['manager/orchestrator/{moves,constraint-enforcer}.ts', 'manager/volumes/{moves,leaving,standing}.ts'],
+    sources: [
+      'manager/orchestrator/{moves,reservation-enforcer}.ts',
+      'manager/{task-rules/departure,placement/spread}.ts',
+      'manager/volumes/{moves,leaving,standing}.ts',
+    ],
     tests: [
       'unit/manager/{estimates/*,forecast,orchestrator/{move*,loops,tasks}}',
       'unit/manager/volumes/!(planted-bugs)',
@@ -42,7 +46,7 @@ export const AREAS: Readonly<Record<string, Area>> = {
   replicas: {
     sources: [
       'manager/task-rules/{revival,stops,supervision}.ts',
-      'manager/orchestrator/slot.ts',
+      'manager/orchestrator/slot/*.ts',
       'manager/stacks/stops/{commands,loop}.ts',
       'worker/tasks/{replica,restart-plan,start-gate,supervisor}.ts',
     ],

@@ -16,7 +16,7 @@ const SHARED_DIRECTORY = /^test\/(unit\/(manager\/(stacks\/)?|[^/]+\/))?/
 const SIMULATIONS: Readonly<Record<string, readonly string[]>> = {
   services: ['cluster', 'packing'],
   stacks: ['releases', 'stops'],
-  nodes: ['raft', 'cluster', 'roles'],
+  nodes: ['raft', 'cluster', 'roles', 'moves'],
   volumes: ['volumes', 'replication'],
 }
 

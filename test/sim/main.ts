@@ -5,7 +5,9 @@
  * - `--part raft` runs only Raft, under the hardest faults. `--part cluster` runs managers with their loops and agents.
  * `--part roles` runs nodes that change their roles, and ignores `--minutes`. `--part volumes` runs services with
  * volumes that move, and `--part replication` the protocol of replicated volumes. `--part releases` kills the leader at
- * the steps of releases, and `--part packing` runs tasks that use memory. The default is all parts.
+ * the steps of releases. `--part packing` runs tasks that use memory, and `--part moves` drains nodes and updates
+ * services.
+ * The default is all parts.
  * - `--plant NAME` plants a bug (plants.ts, volume-plants.ts, replication-plants.ts, ../kit/old-bugs.ts), and stops at
  * the first seed that finds it.
  */
@@ -72,6 +74,7 @@ const PARTS: Readonly<Record<string, (seed: number, minutes: number, plant?: Pla
   volumes: (await import('./volume-run.ts')).runVolumesSeed,
   releases: (await import('./release-run.ts')).runReleasesSeed,
   stops: (await import('./stop-run.ts')).runStopsSeed,
+  moves: (await import('./moves-run.ts')).runMovesSeed,
   packing: (await import('./packing-run.ts')).runPackingSeed,
   replication: (await import('./replication-run.ts')).runReplicationSeed,
 }

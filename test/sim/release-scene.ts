@@ -75,6 +75,7 @@ export interface ServiceSketch {
   readonly followsRestarts?: boolean
   readonly preStart?: readonly ServiceSketch[]
   readonly constraint?: string
+  readonly maxPerNode?: number
   readonly update?: DeepPartial<NonNullable<ServiceSpec['update']>>
   readonly rollback?: DeepPartial<NonNullable<ServiceSpec['rollback']>>
 }
@@ -138,7 +139,10 @@ function toSpec(stack: string, name: string, sketch: ServiceSketch): ServiceSpec
       runtime: { $case: 'container', value: container },
       networks: [`${stack}_${network}`, sketch.guestOf ?? []].flat().map((target) => ({ target, aliases: [name] })),
       restart: sketch.lacksPolicy === true ? undefined : { condition, ...sketch.restart },
-      placement: { constraints: sketch.constraint ? [sketch.constraint] : [] },
+      placement: {
+        constraints: sketch.constraint ? [sketch.constraint] : [],
+        maxReplicasPerNode: sketch.maxPerNode ?? 0,
+      },
     },
     mode: { mode: typeof replicas === 'number' ? { $case: 'replicated', value: { replicas } } : modes[replicas] },
     endpoint: { ports: port ? [{ targetPort: 80, publishedPort: port, hostAddress: sketch.address }] : [] },

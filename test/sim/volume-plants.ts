@@ -24,7 +24,7 @@ export const VOLUME_PLANTS: Readonly<Record<string, readonly SourceEdit[]>> = {
   ],
   /** With start-first, a server that only its node has recognised waits for the old task, and that one for it. */
   'start-first-deadlock': [
-    { file: 'src/manager/orchestrator/slot.ts', find: 'if (isHeldBack(kept.status))', put: 'if (false)' },
+    { file: 'src/manager/orchestrator/slot/succession.ts', find: 'if (isHeldBack(kept.status))', put: 'if (false)' },
   ],
   /** A successor gives up its slot's address although it could have waited for the old task. */
   'needless-new-address': [

@@ -2,7 +2,7 @@
 import type { TaskFate } from '../../../proto/gen/forecast.ts'
 import { TaskState, TaskStatus, type Service, type Task } from '../../../proto/gen/objects.ts'
 import { slotInput } from '../orchestrator/slot-input.ts'
-import { decideSlot } from '../orchestrator/slot.ts'
+import { decideSlot } from '../orchestrator/slot/index.ts'
 import { newTask } from '../orchestrator/task-factory.ts'
 import { isDead, shouldRun } from '../task-rules/task-life.ts'
 import { loadCore } from '../scheduler/load.ts'
@@ -45,8 +45,8 @@ function replace(scenario: Scenario, service: Service, task: Task): Task | Outco
   const { draft, nodeId, obstacle, nowMs } = scenario
   if (isPerNode(service)) return { ends: true, reason: 'a global service has one task on each node' }
   if (obstacle !== undefined) return { reason: obstacle }
-  const make = (): Task => createPending(scenario, service, task)
-  const input = slotInput({ view: draft, service, nowMs, make }, task.slot)
+  const make = (desiredState: TaskState): Task => ({ ...createPending(scenario, service, task), desiredState })
+  const input = slotInput({ view: draft, service, nowMs, make }, task.slot, true)
   const { steps } = decideSlot({ ...input, job: service.jobStatus !== undefined })
   const created = steps.find((step) => step.type === 'create')?.task
   if (created !== undefined) draft.create('task', created)

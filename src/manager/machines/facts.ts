@@ -6,9 +6,10 @@ import type { Random } from '../../shared/base/random.ts'
 import { toPlainText } from '../../shared/base/safe-text.ts'
 import { forecastTasks } from '../forecast/index.ts'
 import { eligibility } from '../task-rules/eligibility.ts'
-import { isStuck, shouldRun, mayRun, newestFirst, stateOf } from '../task-rules/task-life.ts'
-import { isStoppedTask } from '../../shared/service-spec/stops.ts'
-import { DEFAULT_MONITOR_MS, isStartFirst } from '../task-rules/update-status.ts'
+import { shouldRun, newestFirst, stateOf } from '../task-rules/task-life.ts'
+import { listActiveTasks, listEarlyLeavers } from '../task-rules/departure.ts'
+import { startsFirstInMove } from '../task-rules/start-first.ts'
+import { DEFAULT_MONITOR_MS } from '../task-rules/update-status.ts'
 import type { MemberStatus } from '../raft/contract.ts'
 import { effectiveMode } from '../service-state.ts'
 import { volumeKeys, type ReadView, type WriteView } from '../store/index.ts'
@@ -41,7 +42,7 @@ export function readFacts(
       return faults[0] ?? findLackingService(view, turn, nowMs)
     },
     findVolumeObstacle: (nodeId) => findVolumeObstacle(view, nodeId),
-    evict: (turn) => evict(view, turn),
+    findRemainingTask: (nodeId) => findRemainingTask(view, nodeId),
   }
 }
 
@@ -54,9 +55,7 @@ const listRunning = (view: ReadView, serviceId: string): readonly Task[] =>
 
 /** Returns the tasks that may have processes on the node. */
 function groupTasks(view: ReadView, nodeId: string): ReadonlyMap<Service, readonly Task[]> {
-  const hasStopped = (task: Task): boolean => isStoppedTask(task) && stateOf(task) <= TaskState.READY
-  const active = [...view.tasks({ nodeId })].filter((task) => mayRun(task) && !hasStopped(task))
-  const groups = Map.groupBy(active, ({ serviceId }) => serviceId)
+  const groups = Map.groupBy(listActiveTasks(view, nodeId), ({ serviceId }) => serviceId)
   return new Map(
     [...groups].flatMap(([id, tasks]) => {
       const service = view.get('service', id)
@@ -121,32 +120,15 @@ function findVolumeObstacle(view: ReadView, nodeId: string): string {
   return ''
 }
 
-/** Takes one task of a service at a time, so that its other replicas serve. A job may finish first. */
-function evict(view: ReadView, turn: Turn): ReturnType<MaintenanceFacts['evict']> {
-  const taskIds = new Set(turn.eviction?.taskIds)
-  const waits: string[] = []
-  const globals: string[] = []
-  for (const [service, tasks] of groupTasks(view, turn.nodeId)) {
-    const mode = effectiveMode(service)?.$case
-    const leaves = `a task of service ${nameOf(service)} has not stopped yet`
-    if (mode === 'global') globals.push(leaves)
-    else if (mode !== 'replicated') waits.push(`job ${nameOf(service)} still runs`)
-    // Nothing would replace the others, so they run until the machine stops.
-    else if (isRestarted(service)) {
-      const isStarting = (task: Task): boolean =>
-        shouldRun(task) &&
-        task.nodeId !== turn.nodeId &&
-        stateOf(task) < TaskState.RUNNING &&
-        !isStuck(task) &&
-        !isStoppedTask(task)
-      const isLeaving = tasks.some((task) => taskIds.has(task.id) || !shouldRun(task))
-      const isBusy = !isLeaving && [...view.tasks({ serviceId: service.id })].some(isStarting)
-      if (!isLeaving && !isBusy && tasks[0]) taskIds.add(tasks[0].id)
-      waits.push(isBusy ? `service ${nameOf(service)} is starting a task on another node` : leaves)
-    }
-  }
-  const global = turn.eviction?.global === true || waits.length === 0
-  return { eviction: { taskIds: [...taskIds], global }, waiting: waits[0] ?? globals[0] ?? '' }
+/** The orchestrator empties the node. A job may finish first, and global services leave last. */
+function findRemainingTask(view: ReadView, nodeId: string): string {
+  const isGlobal = ({ slot }: Task): boolean => slot === 0
+  const [task] = [...listEarlyLeavers(view, nodeId), ...listActiveTasks(view, nodeId).filter(isGlobal)]
+  const service = task && view.get('service', task.serviceId)
+  if (service === undefined) return ''
+  return service.jobStatus
+    ? `job ${nameOf(service)} still runs`
+    : `a task of service ${nameOf(service)} has not stopped yet`
 }
 
 /**
@@ -164,8 +146,7 @@ export function forecastReboot(
     const running = listRunning(draft, id)
     return running.length > 0 && running.every(({ nodeId }) => nodeId === node.id)
   })
-  const taskIds = [...groups].flatMap(([service, tasks]) => (isRestarted(service) ? tasks.map(({ id }) => id) : []))
-  draft.update('node', { ...node, eviction: { taskIds, global: true } })
+  draft.update('node', { ...node, eviction: {} })
   const fates = forecastTasks({ draft, nodeId: node.id, fails: false, obstacle: undefined, ...context })
   const describe = (service: Service): string => {
     const own = fates.filter(({ serviceName }) => serviceName === nameOf(service))
@@ -175,7 +156,8 @@ export function forecastReboot(
     )
     if (effectiveMode(service)?.$case.endsWith('Job')) return ''
     if (!isRestarted(service)) return 'ends, and its restart policy allows no new task'
-    if (moves) return own.length > 1 || isStartFirst(service) ? '' : `is down while it restarts on ${moves.hostname}`
+    if (moves)
+      return own.length > 1 || startsFirstInMove(draft, service) ? '' : `is down while it restarts on ${moves.hostname}`
     if (node.spec?.availability === NodeAvailability.PAUSE)
       return 'is down until you activate the node: a paused node starts no task'
     if (volumes.length > 0 && volumes.every((volume) => volume?.replication?.copies.some(({ excluded }) => !excluded)))

@@ -5,7 +5,7 @@
  * response only repeats an order. So any process may die at any time, and another leader continues from the record.
  */
 import type { MachineReport } from '../../../proto/gen/maintenance.ts'
-import type { Eviction, Maintenance, Maintenance_Member, Maintenance_Turn } from '../../../proto/gen/objects.ts'
+import type { Maintenance, Maintenance_Member, Maintenance_Turn } from '../../../proto/gen/objects.ts'
 import type { MaintenanceState, MemberState, Order } from '../../shared/api-types/maintenance.ts'
 
 type Member = Maintenance_Member
@@ -31,8 +31,8 @@ export interface MaintenanceFacts {
   findRegression(turn: Turn, report: MachineReport): string
   /** Returns why a volume cannot spare the node now, or ''. */
   findVolumeObstacle(nodeId: string): string
-  /** Returns the tasks that must leave by now. `waiting` is '' when the node is empty. */
-  evict(turn: Turn): { readonly eviction: Eviction; readonly waiting: string }
+  /** Says which task has yet to leave a node before its reboot; '' when the node is empty. */
+  findRemainingTask(nodeId: string): string
 }
 
 export interface MaintenanceStep {
@@ -110,7 +110,7 @@ function beginNext(record: Maintenance, facts: MaintenanceFacts): MaintenanceSte
     // The end raises the feature level, so no node may be able to roll back by itself.
     return reports.some(({ state }) => state === 'kept') ? ask('', 'seal') : end(record, facts, 'done')
   }
-  const turn = { ...facts.beginTurn(report), eviction: upgrade ? undefined : { taskIds: [], global: false } }
+  const turn = { ...facts.beginTurn(report), eviction: upgrade ? undefined : {} }
   return advance(mark({ ...record, turn }, next, upgrade ? 'installing' : 'emptying'), facts)
 }
 
@@ -169,12 +169,11 @@ function reboot(record: Maintenance, facts: MaintenanceFacts, member: Member, tu
   const isLate = elapsedMs(facts, record.changedAtMs) > record.timeoutMs
   const obstacle = findObstacle(record, facts, member)
   if (state === 'emptying') {
-    const { eviction, waiting } = facts.evict(turn)
-    const next = { ...record, turn: { ...turn, eviction } }
-    if (!waiting && !obstacle) return advance(mark(next, member, 'rebooting'), facts)
+    const waiting = facts.findRemainingTask(nodeId)
+    if (!waiting && !obstacle) return advance(mark(record, member, 'rebooting'), facts)
     return isLate
       ? fail(record, facts, `${hostname} cannot reboot: ${waiting || obstacle}`)
-      : wait(next, waiting || obstacle)
+      : wait(record, waiting || obstacle)
   }
   const report = facts.reports.get(nodeId)
   if (report === undefined) return { record, orders: { [nodeId]: 'report' } }

@@ -10,7 +10,8 @@ import { findMoveCheck, type ClusterUsage } from '../usage.ts'
 import { createKeyedLoop, type KeyedDecision } from './keyed-loop.ts'
 import type { LoopComponents } from './service-loop.ts'
 import type { StoreStep } from './steps.ts'
-import { awaitsReboot, isDead, isDrained, isLost, shouldRun, stateOf } from '../task-rules/task-life.ts'
+import { isBeingEmptied } from '../task-rules/departure.ts'
+import { isDead, isLost, shouldRun, stateOf } from '../task-rules/task-life.ts'
 
 /** Timeout for the nodes to apply the change. A node that does not respond must not keep the task from stopping. */
 const DRAIN_LIMIT_MS = 2_000
@@ -58,8 +59,7 @@ export function decideDrain({ task, nodeLost, programmed, isFinishing, nowMs }: 
 
 /** Returns true if a task need not hurry to stop, because its replacement from a move already serves. */
 function hasMoved(view: ReadView, task: Task): boolean {
-  const node = view.get('node', task.nodeId)
-  if (!task.isMoveCandidate || isDrained(node) || awaitsReboot(task, node)) return false
+  if (!task.isMoveCandidate || isBeingEmptied(view.get('node', task.nodeId))) return false
   return [...view.tasks({ serviceId: task.serviceId, slot: task.slot })].some(
     (other) =>
       other.predecessor?.isMove &&

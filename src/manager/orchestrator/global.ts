@@ -3,14 +3,15 @@ import { TaskState, type Task } from '../../../proto/gen/objects.ts'
 import { effectiveMode } from '../service-state.ts'
 import type { LeaderLoop } from '../store/index.ts'
 import { eligibility } from '../task-rules/eligibility.ts'
+import { isBeingEmptied, listEarlyLeavers } from '../task-rules/departure.ts'
 import { isRelevant, leaveNode } from './eligibility.ts'
 import { createServiceLoop, type LoopComponents } from './service-loop.ts'
 import type { KeyDecision, ModeContext, ModeStrategy } from './service-mode.ts'
 import { belongsOn } from '../placement/index.ts'
 import { nodeInput } from './slot-input.ts'
 import { nodeIds } from './slot-tasks.ts'
-import { createReplacement, decideSlot, mayReturn, type SlotInput } from './slot.ts'
-import { endedByItself, newestFirst, isBlockedByNode, shouldRun, isDrained } from '../task-rules/task-life.ts'
+import { createReplacement, decideSlot, mayReturn, type SlotInput } from './slot/index.ts'
+import { endedByItself, newestFirst, isBlockedByNode, shouldRun, isDrained, isDead } from '../task-rules/task-life.ts'
 import type { SlotKey } from './update.ts'
 
 const mode: ModeStrategy = {
@@ -20,8 +21,9 @@ const mode: ModeStrategy = {
   keyOf: (task) => task.nodeId,
   extraKeys: nodeIds,
   followsNode: ({ object, previous }) => isRelevant(object, previous),
+  followsTask: (task, view) => task.nodeId !== '' && isBeingEmptied(view.get('node', task.nodeId)),
   decide: decideNode,
-  replace: (context, key) => createReplacement(nodeInput(context, key), 0),
+  replace: (context, key) => createReplacement(nodeInput(context, key)),
   balance: () => ({ steps: [], done: true }),
 }
 
@@ -40,6 +42,7 @@ function decideNode(context: ModeContext, key: SlotKey): KeyDecision {
   const isSuitable = node !== undefined && !isDrained(node) && belongsOn(service.spec?.task, node)
   if (input.stop !== undefined && isSuitable && fate !== 'takes') return decideSlot(input)
   if (fate === 'lost') return decideLost(context, input)
+  if (isBeingEmptied(node)) return decideEmptied(context, input, String(key))
   if (fate === 'excludes') return { ...EMPTY, steps: leaveNode(input.tasks, fate, nowMs) }
   // An update must not wait for this node. It gets its task when it works again.
   const blocked = input.tasks.find((task) => shouldRun(task) && isBlockedByNode(task, input.nodeOf(task)))
@@ -52,6 +55,12 @@ function decideNode(context: ModeContext, key: SlotKey): KeyDecision {
     steps: [...decision.steps, { type: 'create', task: context.make(key, TaskState.RUNNING, 0) }],
     occupied: true,
   }
+}
+
+/** A global service leaves a node after the other tasks, which may need it until their end. */
+function decideEmptied({ view, service, nowMs }: ModeContext, { tasks }: SlotInput, nodeId: string): KeyDecision {
+  const mayStay = service.suspended !== true && service.stop === undefined && listEarlyLeavers(view, nodeId).length > 0
+  return { ...EMPTY, steps: leaveNode(mayStay ? tasks.filter(isDead) : tasks, 'excludes', nowMs) }
 }
 
 /** No other node can take the place of this one, so its task stays, unless it would have to stop anyway. */

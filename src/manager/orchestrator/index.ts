@@ -16,7 +16,7 @@
  * resolves, they write nothing more.
  */
 import type { LeaderLoop } from '../store/index.ts'
-import { createConstraintEnforcer } from './constraint-enforcer.ts'
+import { createReservationEnforcer } from './reservation-enforcer.ts'
 import { ContainmentLoop } from './containment.ts'
 import { createDrainLoop, type DrainTracker } from './drain.ts'
 import { createGlobalJobOrchestrator, createReplicatedJobOrchestrator } from './job.ts'
@@ -45,7 +45,7 @@ export function createOrchestration(components: OrchestrationComponents): readon
     ...(usage ? [new MoveLoop({ ...components, usage })] : []),
     createDrainLoop(components),
     createSupervisionLoop(components),
-    createConstraintEnforcer(components),
+    createReservationEnforcer(components),
     new ContainmentLoop(components),
     createTaskReaper(components),
     createOrphanMarker(components),

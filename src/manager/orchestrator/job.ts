@@ -9,7 +9,7 @@ import { createServiceLoop, type LoopComponents } from './service-loop.ts'
 import type { KeyDecision, ModeContext, ModeStrategy } from './service-mode.ts'
 import { asJob, nodeInput, slotInput } from './slot-input.ts'
 import { nodeIds } from './slot-tasks.ts'
-import { decideSlot, createReplacement, type SlotInput } from './slot.ts'
+import { decideSlot, createReplacement, type SlotInput } from './slot/index.ts'
 import { stopStep, type StoreStep } from './steps.ts'
 import type { SlotKey } from './update.ts'
 import { endedByItself, isDrained, isLost, shouldRun, mayRun, stateOf } from '../task-rules/task-life.ts'
@@ -93,7 +93,7 @@ const REPLICATED_JOB: ModeStrategy = {
   extraKeys: () => [],
   followsNode: () => false,
   decide: (context, key) => decideJobSlot(context.service, asJob(slotInput(context, key))),
-  replace: (context, key) => createReplacement(asJob(slotInput(context, key)), 0),
+  replace: (context, key) => createReplacement(asJob(slotInput(context, key))),
   balance({ service, make }, slotState, limit) {
     if (isBetweenRuns(service)) return { steps: [], done: true }
     const { total, concurrency } = sizeOf(service)
@@ -131,7 +131,7 @@ const GLOBAL_JOB: ModeStrategy = {
   extraKeys: nodeIds,
   followsNode: ({ object, previous }) => isRelevant(object, previous),
   decide: decideNode,
-  replace: (context, key) => createReplacement(asJob(nodeInput(context, key)), 0),
+  replace: (context, key) => createReplacement(asJob(nodeInput(context, key))),
   balance: () => ({ steps: [], done: true }),
 }
 

@@ -1,27 +1,28 @@
 /**
- * Moves tasks away from nodes that stay short of memory, and spreads services with `rebalance`. Each node and each
- * service has one move at a time. `moves.ts` chooses them.
+ * Moves tasks away from nodes that stay short of memory, and spreads the services that ask for it. Each node and
+ * each service has one move at a time. `moves.ts` chooses them.
  *
  * A task is first marked as a candidate, and its node reports whether it would lose files. The move is a replacement in
- * the same slot, created for the target node, and `slot.ts` stops the old task. If the new task cannot start, it is
- * removed and the old one stays. Without pressure or `rebalance`, this loop reads no tasks.
+ * the same slot, created for the target node, and the slot stops the old task. If the new task cannot start, it is
+ * removed and the old one stays. Without pressure or such a service, this loop reads no tasks.
  */
 import { TaskState, type Node, type Service, type Task } from '../../../proto/gen/objects.ts'
 import type { NodeSample } from '../../../proto/gen/usage.ts'
 import { findTaskContainment } from '../../shared/access/index.ts'
+import { DECLARED_SPREAD_LEVEL } from '../../shared/base/feature-level.ts'
 import { computeBalance, memoryForTasks, type MemoryBalance, type SamplesByNode } from '../placement/index.ts'
 import { RoundLoop, type Cleanup } from '../round-loop.ts'
 import { mayRelievePressure } from '../service-state.ts'
-import type { ReadView, WriteView } from '../store/index.ts'
+import type { Change, ReadView, WriteView } from '../store/index.ts'
 import { needsRoom } from '../task-rules/predecessor.ts'
-import { createdAtMs, isDead, isStuck, shouldRun, stateOf, lackedRoom } from '../task-rules/task-life.ts'
+import { createdAtMs, isDead, isLost, isStuck, shouldRun, stateOf, lackedRoom } from '../task-rules/task-life.ts'
 import { findMoveCheck, type ClusterUsage } from '../usage.ts'
-import { isUnderPressure, listRebalances, listReliefs, type BalanceOf, type TaskMove } from './moves.ts'
+import { isUnderPressure, listRebalances, listReliefs, wantsSpread, type BalanceOf, type TaskMove } from './moves.ts'
 import type { LoopComponents } from './service-loop.ts'
 import { readyPortsOf } from './ready-ports.ts'
 import { applySteps, type StoreStep } from './steps.ts'
 import { newTask } from './task-factory.ts'
-import { startsFirstInMove } from '../task-rules/start-first.ts'
+import { startsFirstInOptionalMove } from '../task-rules/start-first.ts'
 
 interface MoveComponents extends LoopComponents {
   readonly usage: ClusterUsage
@@ -39,6 +40,8 @@ const MOVE_TIMEOUT_MS = 10 * 60_000
 const RETRY_MS = 3_600_000
 /** The replacement of a killed task has found room if it runs for this long. */
 const SETTLED_MS = 30_000
+/** A node that was down gets replicas back only after this time, so that one which keeps failing causes no churn. */
+const STEADY_MS = 3 * 60_000
 /** Further moves and cancellations wait for the next round. */
 const MAX_STEPS = 20
 
@@ -50,7 +53,9 @@ export class MoveLoop extends RoundLoop {
   readonly #replacements = new Set<string>()
   /** By the id of the old task: when its move began, on the monotonic clock. */
   readonly #triedAtMs = new Map<string, number>()
-  /** The ids of the services with `rebalance`. */
+  /** By node id: when it last ceased to be down, on the monotonic clock. */
+  readonly #returnedAtMs = new Map<string, number>()
+  /** The ids of the services that want to be spread. */
   readonly #rebalanced = new Set<string>()
   /** The ids of the tasks with `isMoveCandidate`. */
   readonly #candidates = new Set<string>()
@@ -70,7 +75,9 @@ export class MoveLoop extends RoundLoop {
     return [
       usage.onSample((nodeId, sample) => store.view((view) => this.#onSample(view, nodeId, sample))),
       store.onCommit(({ changes }) => {
-        for (const { kind, type, object } of changes) {
+        for (const change of changes) {
+          const { kind, type, object } = change
+          if (kind === 'node') this.#trackNode(change as Change<'node'>)
           if (kind === 'task') this.#trackTask(object as Task, type === 'create')
           if (kind === 'service') this.#trackService(object as Service)
         }
@@ -85,9 +92,15 @@ export class MoveLoop extends RoundLoop {
     this.wakeWithin(ROUND_MS)
   }
 
-  #trackService({ id, spec }: Service): void {
-    if (spec?.rebalance !== true) return
-    this.#rebalanced.add(id)
+  #trackNode({ type, object: node, previous }: Change<'node'>): void {
+    if (type === 'remove') this.#returnedAtMs.delete(node.id)
+    else if (previous !== undefined && isLost(previous) && !isLost(node))
+      this.#returnedAtMs.set(node.id, this.#components.clock.monotonicMs())
+  }
+
+  #trackService(service: Service): void {
+    if (!wantsSpread(service)) return
+    this.#rebalanced.add(service.id)
     this.wakeWithin(ROUND_MS)
   }
 
@@ -144,8 +157,10 @@ export class MoveLoop extends RoundLoop {
     for (const id of this.#replacements)
       if (hasSettled(view, view.get('task', id), clock.wallMs())) this.#replacements.delete(id)
     for (const [id, atMs] of this.#triedAtMs) if (clock.monotonicMs() - atMs > RETRY_MS) this.#triedAtMs.delete(id)
-    for (const id of this.#rebalanced)
-      if (view.get('service', id)?.spec?.rebalance !== true) this.#rebalanced.delete(id)
+    for (const id of this.#rebalanced) {
+      const service = view.get('service', id)
+      if (service === undefined || !wantsSpread(service)) this.#rebalanced.delete(id)
+    }
     for (const id of this.#candidates) if (!view.get('task', id)?.isMoveCandidate) this.#candidates.delete(id)
     const samples = usage.samples()
     for (const nodeId of this.#shortSinceMs.keys()) if (!samples.has(nodeId)) this.#shortSinceMs.delete(nodeId)
@@ -193,9 +208,13 @@ export class MoveLoop extends RoundLoop {
       const source = node && clock.monotonicMs() - sinceMs >= LASTING_MS && !busy.has(nodeId) && balanceOf(node)
       if (source && isUnderPressure(source)) yield listReliefs(view, source, balanceOf, clock.wallMs())
     }
+    const isSteady = ({ id }: Node): boolean =>
+      clock.monotonicMs() - (this.#returnedAtMs.get(id) ?? -Infinity) >= STEADY_MS
+    const meetsPreferences = (view.cluster()?.featureLevel ?? 0) >= DECLARED_SPREAD_LEVEL
     for (const id of this.#rebalanced) {
       const service = view.get('service', id)
-      if (service) yield listRebalances(view, service, balanceOf)
+      if (service && (meetsPreferences || service.spec?.rebalance === true))
+        yield listRebalances(view, service, balanceOf, isSteady)
     }
   }
 
@@ -219,7 +238,7 @@ export class MoveLoop extends RoundLoop {
 
   #start(view: WriteView, { task, service, target, isRebalance }: TaskMove): void {
     const { clock, random } = this.#components
-    const overlaps = startsFirstInMove(view, service)
+    const overlaps = startsFirstInOptionalMove(view, service)
     const replacement = newTask({
       service,
       cluster: view.cluster(),
@@ -242,7 +261,8 @@ export class MoveLoop extends RoundLoop {
     }
     // As in a release, the old task serves until the new one listens.
     const readyPorts = overlaps ? readyPortsOf({ ...service, behavesAsInCompose: true }) : replacement.readyPorts
-    applySteps(view, [{ type: 'create', task: { ...replacement, ...(readyPorts && { readyPorts }), predecessor } }])
+    const successor = { ...replacement, ...(readyPorts && { readyPorts }), predecessor, unreadySinceMs: clock.wallMs() }
+    applySteps(view, [{ type: 'create', task: successor }])
     this.#triedAtMs.set(task.id, clock.monotonicMs())
   }
 }

@@ -1,5 +1,6 @@
 /**
- * Decides which tasks may move, and where they go: off a node that is short of memory, or for `--rebalance`. Pure.
+ * Decides which tasks may move, and where they go: off a node that is short of memory, or to spread a service. These
+ * moves are optional. Pure.
  *
  * Pressure is read from a node's current use, never from estimates: other nodes influence those, and could otherwise
  * draw tasks away from a healthy node. The target must also have room for the peaks of all its tasks, so no task comes
@@ -10,12 +11,13 @@ import type { Node, Service, Task } from '../../../proto/gen/objects.ts'
 import { resolvePath } from '../../shared/base/clean-path.ts'
 import { isTimeZonePath } from '../../shared/volumes/harmless-mounts.ts'
 import { listConditions } from '../../shared/causes/conditions.ts'
-import { nodeAttribute } from '../constraint/index.ts'
 import { isOnHostNetwork } from '../http-services.ts'
-import { belongsOn, computeCrowdingLimit, ESTIMATE_MARGIN, refusalOn, takesTasks } from '../placement/index.ts'
-import type { Footprint, MemoryBalance } from '../placement/index.ts'
+import { belongsOn, computeCrowdingLimit, ESTIMATE_MARGIN, refusalOn, Spread, takesTasks } from '../placement/index.ts'
+import type { Footprint, MemoryBalance, SpreadChange } from '../placement/index.ts'
 import { containerOf, effectiveMode, isBeingReleased, TASK_MOVE_LABEL } from '../service-state.ts'
 import type { ReadView } from '../store/index.ts'
+import { findDeparture } from '../task-rules/departure.ts'
+import { isTaskDirty } from '../task-rules/dirty.ts'
 import { createdAtMs, shouldRun, stateOf } from '../task-rules/task-life.ts'
 import { isPaused, isUpdating } from '../task-rules/update-status.ts'
 import { keepsData, runsDatabase } from '../volumes/index.ts'
@@ -65,45 +67,72 @@ export function* listReliefs(
     const service = view.get('service', task.serviceId)
     const hasJustMoved = task.predecessor?.isMove === true && nowMs - createdAtMs(task) < STAY_MS
     if (service === undefined || hasJustMoved || !mayMove(view, service)) continue
-    const target = createTargetSearch(view, service, balanceOf, 1)(task, targets)
+    const target = createTargetSearch(view, service, balanceOf, (change) => change !== 'worse')(task, targets)
     if (target !== undefined) yield { task, service, target, isRebalance: false }
   }
 }
 
-/** Yields the moves that spread a service more evenly, the best first: from its fullest node to its emptiest. */
-export function* listRebalances(view: ReadView, service: Service, balanceOf: BalanceOf): Generator<TaskMove> {
-  if (!mayMove(view, service)) return
-  const tasks = [...view.tasks({ serviceId: service.id })].filter(shouldRun)
-  const byNode = Map.groupBy(tasks, ({ nodeId }) => nodeId)
-  const count = (nodeId = ''): number => byNode.get(nodeId)?.length ?? 0
-  const targets = [...view.list('node')]
-    .filter((node) => takesTasks(node) && belongsOn(service.spec?.task, node))
-    .sort((left, right) => count(left.id) - count(right.id))
-  const surplus = tasks
-    .filter(({ nodeId }) => count(nodeId) >= count(targets[0]?.id) + 2)
-    .sort((left, right) => count(right.nodeId) - count(left.nodeId) || right.slot - left.slot)
-  const findTarget = createTargetSearch(view, service, balanceOf, 2)
-  for (const task of surplus) {
-    const target = findTarget(task, targets)
-    if (target !== undefined) yield { task, service, target, isRebalance: true }
-  }
+/** Returns true if the service's replicas move back by themselves: with `rebalance`, or to meet its preferences. */
+export function wantsSpread({ spec }: Service): boolean {
+  return spec?.rebalance === true || (spec?.task?.placement?.preferences.length ?? 0) > 0
 }
 
 /**
- * Returns a function that finds the first node to which a task of the service can move.
+ * Yields the moves that spread a service more evenly, the best first: from its fullest branches to its emptiest.
  *
- * @param gap the target, and each of its branches in the placement preferences, must have so many replicas fewer than
- * the source
+ * @param isSteady returns false for a node that has just returned, and may fail again
  */
-function createTargetSearch(view: ReadView, service: Service, balanceOf: BalanceOf, gap: number) {
-  const isLessUsed = createSpreadCheck(view, service, gap)
+export function* listRebalances(
+  view: ReadView,
+  service: Service,
+  balanceOf: BalanceOf,
+  isSteady: (node: Node) => boolean,
+): Generator<TaskMove> {
+  const spread = measureSpread(view, service)
+  // Only `rebalance` asks for an even number of replicas on the nodes.
+  const isWanted = (change: SpreadChange): boolean =>
+    change === 'better-by-preference' || (change === 'better-by-node' && service.spec?.rebalance === true)
+  const targets = [...view.list('node')]
+    .filter((node) => takesTasks(node) && belongsOn(service.spec?.task, node) && isSteady(node))
+    .sort(spread.emptiestFirst)
+  const byNode = Map.groupBy(listReplicas(view, service), ({ nodeId }) => nodeId)
+  const sources = [...byNode.keys()]
+    .flatMap((nodeId) => view.get('node', nodeId) ?? [])
+    .filter((source) => targets.some((target) => isWanted(spread.compareMove(source, target))))
+    .sort((left, right) => spread.emptiestFirst(right, left))
+  if (sources.length === 0 || !mayMove(view, service)) return
+  const findTarget = createTargetSearch(view, service, balanceOf, isWanted)
+  for (const source of sources)
+    for (const task of (byNode.get(source.id) ?? []).toSorted((left, right) => right.slot - left.slot)) {
+      const target = findTarget(task, targets)
+      if (target !== undefined) yield { task, service, target, isRebalance: true }
+    }
+}
+
+const listReplicas = (view: ReadView, { id }: Service): readonly Task[] =>
+  [...view.tasks({ serviceId: id })].filter(shouldRun)
+
+function measureSpread(view: ReadView, service: Service): Spread {
+  const homes = listReplicas(view, service).flatMap(({ nodeId }) => view.get('node', nodeId) ?? [])
+  return new Spread(service.spec?.task, homes)
+}
+
+/** Returns a function that finds the first node to which a task of the service can move. */
+function createTargetSearch(
+  view: ReadView,
+  service: Service,
+  balanceOf: BalanceOf,
+  isWanted: (change: SpreadChange) => boolean,
+) {
+  const spread = measureSpread(view, service)
   return (task: Task, targets: readonly Node[]): Node | undefined => {
     const source = view.get('node', task.nodeId)
     const footprint = source && balanceOf(source)?.tasks.get(task)
     if (source === undefined || footprint === undefined || !isStateless(view, service, task)) return undefined
     const replacement = { ...task, spec: service.spec?.task, nodeId: '' }
     return targets.find((node) => {
-      const balance = isLessUsed(source, node) && listConditions(node).length === 0 ? balanceOf(node) : undefined
+      const suitsSpread = node.id !== source.id && isWanted(spread.compareMove(source, node))
+      const balance = suitsSpread && listConditions(node).length === 0 ? balanceOf(node) : undefined
       return balance && hasRoomToSpare(balance, footprint) && refusalOn(view, replacement, node) === undefined
     })
   }
@@ -155,29 +184,16 @@ function usesItsHost(view: ReadView, service: Service): boolean {
   return hasHostPort || hasBindMount || isOnHostNetwork(service, view)
 }
 
-/** Returns true if every slot has exactly one running task, so that a service loses at most one replica at a time. */
+/**
+ * Returns true if every slot has exactly one running task, and none of them is about to be replaced. So an optional
+ * move never adds to the replicas that an update, a drain or a failure costs the service.
+ */
 function isAtRest(view: ReadView, service: Service): boolean {
   if (isUpdating(service) || isPaused(service) || isBeingReleased(view, service)) return false
-  const activeTasks = [...view.tasks({ serviceId: service.id })].filter(shouldRun)
-  const slots = new Set(activeTasks.map(({ slot }) => slot))
-  return slots.size === activeTasks.length && activeTasks.every((task) => stateOf(task) === TaskState.RUNNING)
-}
-
-function createSpreadCheck(view: ReadView, service: Service, gap: number): (source: Node, target: Node) => boolean {
-  const activeTasks = [...view.tasks({ serviceId: service.id })].filter(shouldRun)
-  const homes = activeTasks.flatMap(({ nodeId }) => view.get('node', nodeId) ?? [])
-  const preferences = service.spec?.task?.placement?.preferences ?? []
-  const keys = [...preferences.map(({ spreadDescriptor }) => spreadDescriptor), 'node.id']
-  const toBranches = (node: Node): readonly string[] => {
-    const values = keys.map((key) => nodeAttribute(key, node) ?? '')
-    return values.map((_, level) => JSON.stringify(values.slice(0, level + 1)))
-  }
-  const replicas = Map.groupBy(homes.flatMap(toBranches), (branch) => branch)
-  const count = (branch = ''): number => replicas.get(branch)?.length ?? 0
-  return (source, target) => {
-    const from = toBranches(source)
-    const isLessUsed = (to: string, level: number): boolean =>
-      to === from[level] || count(to) + gap <= count(from[level])
-    return target.id !== source.id && toBranches(target).every(isLessUsed)
-  }
+  const replicas = listReplicas(view, service)
+  const stays = (task: Task): boolean =>
+    stateOf(task) === TaskState.RUNNING &&
+    findDeparture(view, service, task) === undefined &&
+    !isTaskDirty(service, task, view.get('node', task.nodeId))
+  return new Set(replicas.map(({ slot }) => slot)).size === replicas.length && replicas.every(stays)
 }

@@ -1,17 +1,18 @@
 /** Replicated services: slots 1 to n. */
 import { TaskState, type Service, type Task } from '../../../proto/gen/objects.ts'
 import { isServer } from '../../shared/service-spec/process.ts'
+import { toSpreadPath, type SpreadPath } from '../placement/index.ts'
 import { effectiveMode } from '../service-state.ts'
 import type { LeaderLoop } from '../store/index.ts'
 import { keepsData } from '../volumes/index.ts'
-import { freeSlots, removalOrder } from './scale.ts'
+import { freeSlots, removalOrder, type SlotState } from './scale.ts'
 import { createServiceLoop, type LoopComponents } from './service-loop.ts'
 import type { KeyDecision, ModeContext, ModeStrategy, ServiceSlots } from './service-mode.ts'
 import { slotInput } from './slot-input.ts'
 import { slotTasks } from './slot-tasks.ts'
-import { createReplacement, decideSlot } from './slot.ts'
+import { createReplacement, decideSlot } from './slot/index.ts'
 import { stopStep, type StoreStep } from './steps.ts'
-import { isFinishedReplica, toReplica, type Replica } from '../task-rules/ended.ts'
+import { isFinishedReplica, toReplica, type ReplicaState } from '../task-rules/ended.ts'
 import { staysFinished } from '../task-rules/exit-marks.ts'
 import { shouldRun } from '../task-rules/task-life.ts'
 import type { SlotKey } from './update.ts'
@@ -24,13 +25,13 @@ const mode: ModeStrategy = {
   keyOf: (task) => task.slot,
   extraKeys: () => [],
   followsNode: () => false,
-  decide(context, key) {
+  decide(context, key, hasTurn) {
     if (staysFinished(context.service)) return decideFinished(context, key)
-    const decision = decideSlot(slotInput(context, key))
+    const decision = decideSlot(slotInput(context, key, hasTurn))
     const needsTask = isRollingBack(context.service) && !decision.outdated && mustBeRestored(findReplica(context, key))
     return needsTask ? { ...decision, occupied: false } : decision
   },
-  replace: (context, key) => createReplacement(slotInput(context, key), 0),
+  replace: (context, key) => createReplacement(slotInput(context, key)),
   balance(context, slotState, limit) {
     if (staysFinished(context.service)) return { steps: [], done: true }
     const replicas = replicasOf(context.service)
@@ -57,12 +58,12 @@ function decideFinished({ view, service, nowMs }: ModeContext, key: SlotKey): Ke
   return { steps, occupied: true, outdated: false, incomingId: undefined, wakeAtMs: undefined }
 }
 
-function findReplica({ view, service }: ModeContext, key: SlotKey): Replica | undefined {
+function findReplica({ view, service }: ModeContext, key: SlotKey): ReplicaState | undefined {
   return toReplica(slotTasks(view, service.id, key).filter((task) => task.desiredState !== TaskState.REMOVE))
 }
 
 /** A rollback gives a task to each replica that lacks one, unless that is no server and has ended by itself. */
-function mustBeRestored(replica: Replica | undefined): boolean {
+function mustBeRestored(replica: ReplicaState | undefined): boolean {
   if (replica === undefined) return true
   const { task } = replica
   return !shouldRun(task) && (task.isRevivable !== true || isServer(task))
@@ -102,7 +103,7 @@ function scaleDown(
     const hasData = keepsData(context.service) || context.service.identities !== undefined
     slotState.removals = hasData
       ? [...slots].sort((left, right) => left - right)
-      : removalOrder(slots, (slot) => slotState.places.get(slot)).toReversed()
+      : removalOrder(slots, (slot) => findReadyPath(context, slotState.places.get(slot))).toReversed()
   }
   while (slotState.occupied.size > replicas && steps.length < limit) {
     const key = slotState.removals.pop()
@@ -111,11 +112,18 @@ function scaleDown(
     slotState.lowestFree = Math.min(slotState.lowestFree, Number(key))
     slotState.outdated.delete(key)
     slotState.incoming.delete(key)
+    slotState.queued.delete(key)
+    slotState.busy.delete(key)
     slotState.places.delete(key)
     steps.push(...removeSlot(slotTasks(context.view, context.service.id, key), context.nowMs))
   }
   const done = slotState.occupied.size <= replicas
   return { steps, done: done || (steps.length === 0 && limit > 0) }
+}
+
+function findReadyPath({ view, service }: ModeContext, place: SlotState | undefined): SpreadPath | undefined {
+  const node = place?.running === true ? view.get('node', place.nodeId) : undefined
+  return node && toSpreadPath(service.spec?.task, node)
 }
 
 /** Returns the steps that remove all tasks of a slot, including its history. */

@@ -1,4 +1,5 @@
 /** Chooses the slots to add or remove when a service is scaled. Pure. */
+import { orderBySpread, type SpreadPath } from '../placement/index.ts'
 
 /** The node and state of a slot's current task. */
 export interface SlotState {
@@ -15,29 +16,16 @@ export function freeSlots(taken: ReadonlySet<unknown>, count: number, first = 1)
 }
 
 /**
- * Returns the slots in the order of removal: first those without a running task, then those on the nodes with the most
- * tasks of this service. It takes one task per node in turn, so that the remaining tasks stay evenly distributed.
- * Between equal slots the highest number goes first. Takes linear time, except for sorting the numbers.
+ * Returns the slots in the order of removal: first those without a ready task, then those whose removal keeps the
+ * service best spread. Between equal slots the highest number goes first.
+ *
+ * @param pathOf returns where the slot's ready task runs, or undefined if it has none
  */
 export function removalOrder(
   slots: Iterable<number>,
-  placeOf: (slot: number) => SlotState | undefined,
+  pathOf: (slot: number) => SpreadPath | undefined,
 ): readonly number[] {
-  const idle: number[] = []
-  const onNode = new Map<string, number>()
-  /** Slots grouped by how many lower slots have their task on the same node. */
-  const byPosition: number[][] = []
-  for (const slot of Float64Array.from([...slots]).sort()) {
-    const place = placeOf(slot)
-    if (place?.running !== true) {
-      idle.push(slot)
-      continue
-    }
-    const position = onNode.get(place.nodeId) ?? 0
-    onNode.set(place.nodeId, position + 1)
-    const bucket = byPosition[position]
-    if (bucket === undefined) byPosition[position] = [slot]
-    else bucket.push(slot)
-  }
-  return [...byPosition.flat(), ...idle].reverse()
+  const paths = new Map([...Float64Array.from([...slots]).sort()].map((slot) => [slot, pathOf(slot)]))
+  const { ready = [], idle = [] } = Object.groupBy(paths.keys(), (slot) => (paths.get(slot) ? 'ready' : 'idle'))
+  return [...orderBySpread(ready, (slot) => paths.get(slot) ?? []), ...idle].reverse()
 }

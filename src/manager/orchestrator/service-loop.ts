@@ -14,11 +14,11 @@ import { findBlockingCondition } from '../../shared/causes/conditions.ts'
 import { RoundLoop, type Cleanup } from '../round-loop.ts'
 import type { Change, Commit, LeaderLoop, Store, WriteView } from '../store/index.ts'
 import { affectsTasks, tasksUsing } from '../volumes/index.ts'
-import type { ModeStrategy, ServiceSlots } from './service-mode.ts'
+import type { KeyDecision, ModeContext, ModeStrategy, ServiceSlots } from './service-mode.ts'
 import { applySteps, type StoreStep } from './steps.ts'
 import { newTask } from './task-factory.ts'
 import { TimerQueue } from './timer-queue.ts'
-import { decideFailure, decideUpdate, type SlotKey, type UpdateProgress } from './update.ts'
+import { byKey, decideFailure, decideUpdate, type SlotKey, type UpdateProgress } from './update.ts'
 import { staysFinished } from '../task-rules/exit-marks.ts'
 import { isRollingBack, updateConfigOf, isPaused } from '../task-rules/update-status.ts'
 import { findTaskContainment } from '../../shared/access/index.ts'
@@ -50,6 +50,10 @@ interface ServiceState extends ServiceSlots {
   specVersion: number | undefined
   iteration: number | undefined
   progress: UpdateProgress | undefined
+}
+
+interface WriteContext extends ModeContext {
+  readonly view: WriteView
 }
 
 interface Budget {
@@ -100,6 +104,8 @@ class ServiceLoop extends RoundLoop {
   }
 
   #onTask({ type, object: task }: Change<'task'>): void {
+    if (this.#components.store.view((view) => this.#mode.followsTask?.(task, view)) === true)
+      for (const each of this.#services.values()) this.#markDirty(each, task.nodeId)
     const state = this.#services.get(task.serviceId)
     if (state === undefined) return
     const key = this.#mode.keyOf(task)
@@ -216,6 +222,7 @@ class ServiceLoop extends RoundLoop {
     const balanced = this.#mode.balance(this.#context(view, service), state, Math.max(0, budget.changes))
     this.#apply(view, balanced.steps, budget)
     if (!balanced.done) return false
+    if (!this.#move(view, service, state, budget)) return false
     return !this.#mode.updates || this.#update(view, service, state, budget)
   }
 
@@ -233,8 +240,8 @@ class ServiceLoop extends RoundLoop {
 
   #readKeys(view: WriteView, service: Service, state: ServiceState): void {
     state.unread = false
-    const { occupied, active, outdated, incoming, places, dirty } = state
-    for (const kept of [occupied, active, outdated, incoming, places]) kept.clear()
+    const { occupied, active, outdated, incoming, queued, busy, places, dirty } = state
+    for (const kept of [occupied, active, outdated, incoming, queued, busy, places]) kept.clear()
     state.lowestFree = 1
     for (const task of view.tasks({ serviceId: service.id })) dirty.add(this.#mode.keyOf(task))
     for (const key of this.#mode.extraKeys(view)) dirty.add(key)
@@ -244,28 +251,54 @@ class ServiceLoop extends RoundLoop {
     const context = this.#context(view, service)
     for (const key of state.dirty) {
       if (budget.changes <= 0 || budget.slots <= 0) return false
-      budget.slots -= 1
       state.dirty.delete(key)
-      const decision = this.#mode.decide(context, key)
-      note(state.occupied, key, decision.occupied)
-      if (!decision.occupied && typeof key === 'number') state.lowestFree = Math.min(state.lowestFree, key)
-      note(state.outdated, key, decision.outdated)
-      note(state.active, key, decision.active === true)
-      put(state.incoming, key, decision.incomingId === undefined ? undefined : { id: decision.incomingId })
-      put(state.places, key, decision.place)
-      this.#setTimer(timerKey(service.id, key), decision.wakeAtMs)
-      this.#apply(view, decision.steps.slice(0, SLOT_CHANGES), budget)
-      for (const step of decision.steps)
-        if (step.type === 'create') state.progress?.restarted(key, step.task, context.nowMs)
-      for (const id of decision.lostIds ?? []) state.progress?.forget(id, updateConfigOf(service), context.nowMs)
+      this.#applyDecision(context, state, key, this.#mode.decide(context, key, false), budget)
+    }
+    return true
+  }
+
+  #applyDecision(
+    context: WriteContext,
+    state: ServiceState,
+    key: SlotKey,
+    decision: KeyDecision,
+    budget: Budget,
+  ): void {
+    const { view, service, nowMs } = context
+    budget.slots -= 1
+    note(state.occupied, key, decision.occupied)
+    if (!decision.occupied && typeof key === 'number') state.lowestFree = Math.min(state.lowestFree, key)
+    note(state.outdated, key, decision.outdated)
+    note(state.active, key, decision.active === true)
+    note(state.queued, key, decision.awaitsTurn === true)
+    note(state.busy, key, decision.usesLimit === true)
+    put(state.incoming, key, decision.incomingId === undefined ? undefined : { id: decision.incomingId })
+    put(state.places, key, decision.place)
+    this.#setTimer(timerKey(service.id, key), decision.wakeAtMs)
+    this.#apply(view, decision.steps.slice(0, SLOT_CHANGES), budget)
+    for (const step of decision.steps)
+      if (step.type === 'create') state.progress?.replaced(key, step.task, step.task.id === decision.incomingId, nowMs)
+    for (const id of decision.lostIds ?? []) state.progress?.forget(id, updateConfigOf(service), nowMs)
+  }
+
+  /** Lets as many ready tasks leave their nodes as the service can spare. Moves go before the update, so drains end. */
+  #move(view: WriteView, service: Service, state: ServiceState, budget: Budget): boolean {
+    const limit = Math.max(1, service.spec?.update?.parallelism ?? 1)
+    if (state.queued.size === 0 || state.busy.size >= limit) return true
+    const context = this.#context(view, service)
+    for (const key of [...state.queued].sort(byKey)) {
+      if (state.busy.size >= limit) break
+      if (budget.changes <= 0) return false
+      this.#applyDecision(context, state, key, this.#mode.decide(context, key, true), budget)
     }
     return true
   }
 
   #update(view: WriteView, service: Service, state: ServiceState, budget: Budget): boolean {
     const nowMs = this.#components.clock.wallMs()
-    const { progress, outdated, incoming } = state
-    const decision = decideUpdate({ service, progress, outdated, incoming, nowMs })
+    const { progress, outdated, incoming, busy, places } = state
+    const isReady = (key: SlotKey): boolean => places.get(key)?.running === true
+    const decision = decideUpdate({ service, progress, outdated, incoming, busy, isReady, nowMs })
     state.progress = decision.progress
     this.#setTimer(timerKey(service.id), decision.wakeAtMs)
     if (decision.service !== undefined) this.#apply(view, [{ type: 'service', service: decision.service }], budget)
@@ -281,6 +314,8 @@ class ServiceLoop extends RoundLoop {
     const step = this.#mode.replace(context, key)
     state.progress?.made(key, step.task, context.nowMs)
     state.outdated.delete(key)
+    state.queued.delete(key)
+    state.busy.add(key)
     this.#apply(view, [step], budget)
   }
 
@@ -289,7 +324,7 @@ class ServiceLoop extends RoundLoop {
     applySteps(view, steps)
   }
 
-  #context(view: WriteView, service: Service): Parameters<ModeStrategy['decide']>[0] {
+  #context(view: WriteView, service: Service): WriteContext {
     const { clock, random } = this.#components
     const nowMs = clock.wallMs()
     const cluster = view.cluster()
@@ -337,6 +372,8 @@ function newState(id: string): ServiceState {
     active: new Set(),
     outdated: new Set(),
     incoming: new Map(),
+    queued: new Set(),
+    busy: new Set(),
     removals: [],
     lowestFree: 1,
     unread: true,
@@ -370,13 +407,12 @@ function splitTimerKey(key: TimerKey): readonly [string, SlotKey | undefined] {
 
 /** Returns true if the tasks on the node must be checked. */
 function changesItsTasks({ type, object, previous }: Change<'node'>): boolean {
-  return (
-    type === 'remove' || availabilityAndState(object) !== (previous === undefined ? '' : availabilityAndState(previous))
-  )
+  return type === 'remove' || previous === undefined || !isDeepStrictEqual(toTaskFacts(object), toTaskFacts(previous))
 }
 
-function availabilityAndState(node: Node): string {
-  return [node.spec?.availability, node.status?.state, node.eviction?.taskIds, findBlockingCondition(node)?.kind].join(
-    ' ',
-  )
+/** Returns what decides whether the node's tasks can stay, including everything that a constraint can name. */
+function toTaskFacts(node: Node): readonly unknown[] {
+  const { spec, role, status, description, eviction } = node
+  const named = [spec, role, status?.address, description?.hostname, description?.platform, description?.engine?.labels]
+  return [...named, status?.state, eviction, findBlockingCondition(node)?.kind]
 }

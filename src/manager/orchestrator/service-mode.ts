@@ -2,7 +2,7 @@
 import type { Service, Task } from '../../../proto/gen/objects.ts'
 import type { Change, ReadView } from '../store/index.ts'
 import type { SlotState } from './scale.ts'
-import type { SlotDecision } from './slot.ts'
+import type { CreateStep, SlotDecision } from './slot/index.ts'
 import type { StoreStep } from './steps.ts'
 import type { SlotKey } from './update.ts'
 
@@ -17,6 +17,10 @@ export interface ServiceSlots {
   /** Jobs only: slots whose task has not ended. */
   readonly active: Set<SlotKey>
   readonly outdated: Set<SlotKey>
+  /** Slots whose ready task must leave its node, and waits for its turn. */
+  readonly queued: Set<SlotKey>
+  /** Slots that count against the service's limit, because their task is on its way to become ready. */
+  readonly busy: Set<SlotKey>
   /** Slots that an update is replacing, with the new task. */
   readonly incoming: Map<SlotKey, { readonly id: string }>
   /** Slots that the current scale-down still has to remove. The next one is last. */
@@ -45,9 +49,12 @@ export interface ModeStrategy {
   extraKeys(view: ReadView): Iterable<SlotKey>
   /** Returns true if each service must check the key of this node after the change. */
   followsNode(change: Change<'node'>): boolean
-  decide(context: ModeContext, key: SlotKey): KeyDecision
+  /** Returns true if each service must check the key of this task's node after the change. The task may be any. */
+  followsTask?(task: Task, view: ReadView): boolean
+  /** @param hasTurn see `SlotInput.hasTurn` */
+  decide(context: ModeContext, key: SlotKey, hasTurn: boolean): KeyDecision
   /** Creates a task with the current spec for a slot whose task is outdated. */
-  replace(context: ModeContext, key: SlotKey): Extract<StoreStep, { type: 'create' }>
+  replace(context: ModeContext, key: SlotKey): CreateStep
   /** Adds or removes slots with at most `limit` changes. `done` is false when there is more to do. */
   balance(
     context: ModeContext,

@@ -23,7 +23,17 @@ export type RestartRules = Pick<Task, 'supervision' | 'earlierDatabase'>
 
 export type StoreStep =
   | { readonly type: 'create'; readonly task: Task }
-  /** Sets a new desired state immediately. */
+  /** Lets a prepared or stopped task run. See `Task.awaited_sockets`. */
+  | {
+      readonly type: 'start'
+      readonly taskId: string
+      readonly state: TaskState
+      readonly awaitedSockets: number | undefined
+      readonly nowMs: number
+    }
+  /** Asks the node how many sockets a task has, before it moves. */
+  | { readonly type: 'count-sockets'; readonly taskId: string }
+  /** Lowers or ends the task's desired state immediately. */
   | { readonly type: 'desire'; readonly taskId: string; readonly state: TaskState }
   /** Stops a task that its node cannot start. That uses up no restart attempt. */
   | { readonly type: 'displace'; readonly taskId: string }
@@ -64,13 +74,22 @@ const EXECUTORS: Executors = {
   supervise(view, { taskId, rules }) {
     changeTask(view, taskId, (task) => ({ ...task, ...rules }))
   },
+  start(view, { taskId, state, awaitedSockets, nowMs }) {
+    changeTask(view, taskId, (task) => {
+      const started = { ...task, desiredState: state, ...(awaitedSockets && { awaitedSockets }) }
+      if (task.stop === undefined) return started
+      if (state !== TaskState.RUNNING) return { ...started, handover: undefined }
+      return withJoining(view, { ...started, stop: undefined, unreadySinceMs: nowMs })
+    })
+  },
+  'count-sockets'(view, { taskId }) {
+    changeTask(view, taskId, (task) => ({ ...task, reportsSockets: true }))
+  },
   desire(view, { taskId, state }) {
     changeTask(view, taskId, (task) => {
       if (task.desiredState === state) return task
       const changed = { ...task, desiredState: state }
-      if (task.stop === undefined) return changed
-      if (state === TaskState.RUNNING) return withJoining(view, { ...changed, stop: undefined })
-      return { ...changed, handover: undefined }
+      return task.stop === undefined ? changed : { ...changed, handover: undefined }
     })
     preventRevokedStart(view, taskId)
   },

@@ -19,11 +19,13 @@ import {
 } from '../task-rules/update-status.ts'
 import { needsRoom } from '../task-rules/predecessor.ts'
 import { chooseHealthDeadlineMs } from '../task-rules/supervision.ts'
+import { earliest } from './slot/index.ts'
 
 export type SlotKey = number | string
 
 /** A slot that this update has replaced or is replacing. */
 interface Attempt {
+  readonly key: SlotKey
   readonly taskId: string
   /** Until this time, it is not a failure that the new task has no node: it may be waiting for the old task to stop. */
   waitsUntilMs: number
@@ -61,6 +63,7 @@ export class UpdateProgress {
   /** Records that the update created this task for the slot. */
   made(key: SlotKey, task: Pick<Task, 'id'>, nowMs: number): void {
     const attempt: Attempt = {
+      key,
       taskId: task.id,
       waitsUntilMs: nowMs,
       starting: true,
@@ -76,6 +79,13 @@ export class UpdateProgress {
 
   wasAttempted(key: SlotKey): boolean {
     return this.#byKey.has(key)
+  }
+
+  /** Counts the slots that are not ready yet, or among `others`. A failure that the update tolerates holds no slot. */
+  countUnready(others: Iterable<SlotKey>): number {
+    const keys = new Set([...others].filter((key) => this.#byKey.get(key)?.failed !== true))
+    for (const { key } of this.#starting) keys.add(key)
+    return keys.size
   }
 
   get failures(): readonly string[] {
@@ -94,6 +104,10 @@ export class UpdateProgress {
       this.made(key, task, nowMs)
     if (attempt === undefined) this.#observeOld(key, task, nowMs)
     if (attempt === undefined || attempt.settled) return
+    if (isStuck(task) && task.hadNoNode === true) {
+      this.#skip(attempt)
+      return
+    }
     if (isStuck(task) && !attempt.stuck) attempt.waitsUntilMs = Math.max(attempt.waitsUntilMs, nowMs)
     attempt.stuck = isStuck(task)
     if (task.status?.cause?.code === 'not-healthy-yet') attempt.healthDueMs ??= nowMs + chooseHealthDeadlineMs(task)
@@ -107,11 +121,13 @@ export class UpdateProgress {
   }
 
   /**
-   * An excused kill or a node's fault proves nothing about the new spec, so the update follows the slot's next
-   * task.
+   * Handles a task that was created for another reason than the update. It belongs to the update if it is the first of
+   * the new spec in its slot. It also does after an excused kill or a node's fault, which prove nothing about that
+   * spec.
    */
-  restarted(key: SlotKey, task: Task, nowMs: number): void {
+  replaced(key: SlotKey, task: Task, replacesOutdated: boolean, nowMs: number): void {
     const last = this.#byKey.get(key)
+    if (last === undefined && replacesOutdated) this.made(key, task, nowMs)
     if (last === undefined || last.failed) return
     const neverRan = last.settled && last.runningSinceMs === undefined
     if (needsRoom(task) || neverRan) this.made(key, task, nowMs)
@@ -178,6 +194,13 @@ export class UpdateProgress {
     this.#lastEventMs = nowMs
   }
 
+  /** Gives up a slot that had no node before and has none now. No task was stopped, so no delay follows. */
+  #skip(attempt: Attempt): void {
+    attempt.settled = true
+    attempt.starting = false
+    this.#starting.delete(attempt)
+  }
+
   #settle(attempt: Attempt, config: UpdateConfig, nowMs: number): void {
     attempt.settled = true
     this.#release(attempt, config, nowMs)
@@ -201,6 +224,10 @@ export interface UpdateInput {
   readonly outdated: ReadonlySet<SlotKey>
   /** Replacements that are not running yet, by slot: from a previous leader's update, or for a task that has failed. */
   readonly incoming: ReadonlyMap<SlotKey, Pick<Task, 'id'>>
+  /** Slots whose task is on its way to become ready, for any reason. */
+  readonly busy: ReadonlySet<SlotKey>
+  /** Returns true if the slot has a ready task. */
+  isReady(key: SlotKey): boolean
   readonly nowMs: number
 }
 
@@ -234,13 +261,31 @@ export function decideUpdate(input: UpdateInput): UpdateDecision {
   return {
     progress,
     service: started,
-    replace: left.slice(0, workers.count),
+    replace: chooseSlots(input, progress, left, workers.count),
     wakeAtMs: earliest(workers.nextAtMs, stuckAtMs),
   }
 }
 
+/**
+ * Returns the slots to replace now. Those without a ready task go first, because that costs the service nothing. Ready
+ * ones share the limit with moves and failures.
+ */
+function chooseSlots(
+  { service, busy, isReady }: UpdateInput,
+  progress: UpdateProgress,
+  left: readonly SlotKey[],
+  workers: number,
+): readonly SlotKey[] {
+  if (workers === 0) return []
+  const { parallelism } = updateConfigOf(service)
+  const unready = left.filter((key) => !isReady(key)).slice(0, workers)
+  const spare = parallelism === 0 ? Infinity : parallelism - progress.countUnready([...busy, ...unready])
+  const count = Math.max(0, Math.min(workers - unready.length, spare))
+  return [...unready, ...left.filter(isReady).slice(0, count)]
+}
+
 function begin({ service, outdated, incoming, nowMs }: UpdateInput): UpdateProgress {
-  const adopted = isUpdating(service) ? [...incoming] : []
+  const adopted = [...incoming]
   const progress = new UpdateProgress(service.specVersion, outdated.size + adopted.length, nowMs)
   for (const [key, task] of adopted) progress.made(key, task, nowMs)
   return progress
@@ -273,11 +318,7 @@ function monitorMs(config: UpdateConfig): number {
   return config.monitorNs === undefined ? DEFAULT_MONITOR_MS : nsToMs(config.monitorNs)
 }
 
-function earliest(first: number | undefined, second: number | undefined): number | undefined {
-  return first === undefined ? second : second === undefined ? first : Math.min(first, second)
-}
-
-function byKey(left: SlotKey, right: SlotKey): number {
+export function byKey(left: SlotKey, right: SlotKey): number {
   if (typeof left === 'number' && typeof right === 'number') return left - right
   return String(left) < String(right) ? -1 : 1
 }

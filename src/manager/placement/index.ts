@@ -35,6 +35,7 @@ export {
 } from './headroom.ts'
 export { claim, computeFreeResources, demandOn, NO_FREE_RESOURCES, type FreeResources } from './generic-resources.ts'
 export { computeGroupKey, GroupKeys, toRequirement, type Requirement } from './requirement.ts'
+export { orderBySpread, Spread, toSpreadPath, type SpreadChange, type SpreadPath } from './spread.ts'
 export {
   memoryForTasks,
   refusalAmong,

@@ -21,6 +21,8 @@ import {
 import type { SampleFeed } from '../usage.ts'
 import { bindingOf, claimVolumes, hasRemoteDatabase, findEarlierDatabase } from '../volumes/index.ts'
 import { SchedulerCore, type Assignment, type Decisions, type Refusal } from './core.ts'
+import { needsRoom } from '../task-rules/predecessor.ts'
+import { isStuck } from '../task-rules/task-life.ts'
 import { loadCore } from './load.ts'
 
 export interface SchedulerComponents {
@@ -246,8 +248,11 @@ function stillHolds(view: WriteView, task: Task, assignment: Assignment): boolea
 }
 
 function assigned(task: Task, { nodeId, generic, preassigned }: Assignment, nowMs: number): Task {
+  // A task that had no node can start only now. Waiting for memory does not renew the deadline of one that was killed.
+  const getsNewDeadline = task.unreadySinceMs !== undefined && isStuck(task) && !needsRoom(task)
   return {
     ...task,
+    ...(getsNewDeadline && { unreadySinceMs: nowMs }),
     nodeId,
     assignedGenericResources: generic,
     status: {

@@ -20,6 +20,8 @@ export class TaskPlacement {
   /** Assigned by the scheduler but not committed yet. */
   tentative = false
   readonly predecessor: Task['predecessor']
+  /** Its slot has had a node until now. */
+  readonly replacesPlacedTask: boolean
   /** These three belong to `TaskLedger`. */
   isReplaced = false
   footprint = NO_FOOTPRINT
@@ -28,6 +30,7 @@ export class TaskPlacement {
   constructor(task: Task, requirement: Requirement) {
     this.taskId = task.id
     this.predecessor = task.predecessor
+    this.replacesPlacedTask = task.predecessor !== undefined && task.hadNoNode !== true
     this.requirement = requirement
   }
 }
@@ -36,9 +39,37 @@ export class TaskPlacement {
 const FEW = 64
 
 /**
- * Tasks of one service version that wait for a node, in the order of their arrival. It is a list, so that taking the
- * next task needs no lookup, even with a hundred thousand waiting. A task that is removed from the middle stays in the
- * list until the list is read, or until half of it is removed tasks.
+ * Tasks in the order of their arrival. It is a list, so that taking the next task needs no lookup, even with a hundred
+ * thousand waiting. A task that leaves from the middle stays in the list until the list is read, or until half of it is
+ * such tasks.
+ */
+class WaitingList {
+  size = 0
+  #list: TaskPlacement[] = []
+  #next = 0
+
+  add(placement: TaskPlacement): void {
+    if (this.#list.length > 2 * this.size + FEW) this.compact()
+    this.#list.push(placement)
+    this.size += 1
+  }
+
+  first(): TaskPlacement | undefined {
+    while (this.#next < this.#list.length && this.#list[this.#next]?.group === undefined) this.#next += 1
+    return this.#list[this.#next]
+  }
+
+  /** Returns the tasks that still wait. */
+  compact(): readonly TaskPlacement[] {
+    this.#list = this.#list.filter(({ group }) => group !== undefined)
+    this.#next = 0
+    return this.#list
+  }
+}
+
+/**
+ * Tasks of one service version that wait for a node. Replacements go first: a slot that has stopped its old task to
+ * make room must get that room, or its update would never end.
  */
 export class TaskGroup {
   readonly id: string
@@ -47,9 +78,8 @@ export class TaskGroup {
   readonly requirement: Requirement
   /** Sequence of the node table at which no node fitted the remaining tasks. */
   stuckAt = -1
-  #list: TaskPlacement[] = []
-  #next = 0
-  #size = 0
+  readonly #replacements = new WaitingList()
+  readonly #others = new WaitingList()
 
   constructor(id: string, key: string, requirement: Requirement) {
     this.id = id
@@ -58,34 +88,29 @@ export class TaskGroup {
   }
 
   get size(): number {
-    return this.#size
+    return this.#replacements.size + this.#others.size
   }
 
   /** Adds a placement. It can be added only once: a task that returns gets a new placement. */
   add(placement: TaskPlacement): void {
-    if (this.#list.length > 2 * this.#size + FEW) this.#compact()
+    this.#listOf(placement).add(placement)
     placement.group = this
-    this.#list.push(placement)
-    this.#size += 1
   }
 
   remove(placement: TaskPlacement): void {
     placement.group = undefined
-    this.#size -= 1
+    this.#listOf(placement).size -= 1
   }
 
   first(): TaskPlacement | undefined {
-    while (this.#next < this.#list.length && this.#list[this.#next]?.group !== this) this.#next += 1
-    return this.#list[this.#next]
+    return this.#replacements.first() ?? this.#others.first()
   }
 
   taskIds(): readonly string[] {
-    this.#compact()
-    return this.#list.map(({ taskId }) => taskId)
+    return [...this.#replacements.compact(), ...this.#others.compact()].map(({ taskId }) => taskId)
   }
 
-  #compact(): void {
-    this.#list = this.#list.filter(({ group }) => group === this)
-    this.#next = 0
+  #listOf({ replacesPlacedTask }: TaskPlacement): WaitingList {
+    return replacesPlacedTask ? this.#replacements : this.#others
   }
 }

@@ -7,7 +7,9 @@ import { isLost, isDrained } from './task-life.ts'
 export type Eligibility =
   /** New tasks are created there. */
   | 'takes'
-  /** Existing tasks stay, but no new ones are created: the node is paused, not ready yet, or cannot start them. */
+  /**
+   * Existing tasks stay, but no new ones are created: the node is paused, rebooting, not ready, or cannot start them.
+   */
   | 'keeps'
   /** No tasks may run there. */
   | 'excludes'
@@ -18,6 +20,6 @@ export type Eligibility =
 export function eligibility(service: Service, node: Node | undefined): Eligibility {
   if (node === undefined || isLost(node)) return 'lost'
   if (service.suspended === true) return 'excludes'
-  if (isDrained(node) || node.eviction?.global || !belongsOn(service.spec?.task, node)) return 'excludes'
+  if (isDrained(node) || !belongsOn(service.spec?.task, node)) return 'excludes'
   return takesTasks(node) && findBlockingCondition(node) === undefined ? 'takes' : 'keeps'
 }

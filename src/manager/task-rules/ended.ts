@@ -13,7 +13,7 @@ import { isSameTask } from './same-spec.ts'
 import { mayFinish } from './servers.ts'
 import { isDead, mayRun, newestFirst, shouldRun, stateOf } from './task-life.ts'
 
-export interface Replica {
+export interface ReplicaState {
   /** The task that is meant to run, or else the slot's last one. */
   readonly task: Task
   /** The task has ended, and gets no replacement. */
@@ -23,7 +23,7 @@ export interface Replica {
 }
 
 /** @param slot the tasks of one slot that are not being removed, in any order */
-export function toReplica(slot: readonly Task[]): Replica | undefined {
+export function toReplica(slot: readonly Task[]): ReplicaState | undefined {
   const tasks = slot.toSorted(newestFirst)
   const task = tasks.find(shouldRun) ?? findRevivable(tasks) ?? tasks[0]
   if (task === undefined) return undefined
@@ -38,7 +38,7 @@ export function listReplicas(
   view: ReadView,
   service: Service,
   tasks: Iterable<Task> = view.tasks({ serviceId: service.id }),
-): readonly Replica[] {
+): readonly ReplicaState[] {
   if (service.jobStatus !== undefined) return []
   const isGlobal = effectiveMode(service)?.$case === 'global'
   const hasSlot = (task: Task): boolean => {
@@ -49,10 +49,11 @@ export function listReplicas(
   return [...Map.groupBy([...tasks].filter(hasSlot), toSlotKey).values()].flatMap((slot) => toReplica(slot) ?? [])
 }
 
-export const isFinishedReplica = (replica: Replica | undefined): boolean =>
+export const isFinishedReplica = (replica: ReplicaState | undefined): boolean =>
   replica?.hasEnded === true && isFinished(replica.task)
 
-const areFinished = (replicas: readonly Replica[]): boolean => replicas.length > 0 && replicas.every(isFinishedReplica)
+const areFinished = (replicas: readonly ReplicaState[]): boolean =>
+  replicas.length > 0 && replicas.every(isFinishedReplica)
 
 /** Returns true if the service is no server, and all of its replicas have exited with 0. */
 export const hasFinished = (view: ReadView, service: Service): boolean =>

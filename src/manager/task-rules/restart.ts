@@ -1,10 +1,18 @@
 /**
- * The restart policy. Pure, without its own state: it counts earlier restarts in the slot's history. The reaper keeps
+ * The restart policy. Pure, without its own state: it counts earlier failures in the slot's history. The reaper keeps
  * `maxAttempts` + 1 tasks for this.
  */
 import { RestartCondition, TaskState, type Task, ProcessPhase } from '../../../proto/gen/objects.ts'
 import { findRestartCondition, isFinished, isServer } from '../../shared/service-spec/process.ts'
-import { createdAtMs, measureLifeMs, newestFirst, nsToMs, stateOf, lackedRoom, hasNodeFault } from './task-life.ts'
+import {
+  createdAtMs,
+  endedByItself,
+  hasEndedWithNode,
+  lackedRoom,
+  measureLifeMs,
+  nsToMs,
+  stateOf,
+} from './task-life.ts'
 
 /** Docker's default. */
 export const DEFAULT_RESTART_DELAY_MS = 5_000
@@ -12,7 +20,7 @@ export const DEFAULT_RESTART_DELAY_MS = 5_000
 /** As in dockerd, a task that has run for this long has not failed at its start. */
 const HEALTHY_RUN_MS = 10_000
 
-/** Longest time that a replacement waits for the old task to stop, as in swarm. */
+/** How long a replacement waits for the exit of the old task, in addition to its grace period. */
 export const OLD_TASK_WAIT_MS = 60_000
 
 /**
@@ -32,8 +40,8 @@ export function shouldRestart(task: Task, history: readonly Task[], job = false)
   const condition = job && configured === RestartCondition.ANY ? RestartCondition.ON_FAILURE : configured
   if (condition === RestartCondition.NONE) return false
   if (condition === RestartCondition.ON_FAILURE && stateOf(task) === TaskState.COMPLETE) return false
-  if (isExcused(task, job) || hasNodeFault(task)) return true
-  return maxAttempts === 0 || restartsSoFar(task, history, job, nsToMs(policy?.windowNs ?? 0)) < maxAttempts
+  if (maxAttempts === 0 || !isOwnEnd(task, job)) return true
+  return countEarlierEnds(task, history, job, nsToMs(policy?.windowNs ?? 0)) < maxAttempts
 }
 
 /**
@@ -45,24 +53,22 @@ export function hasHadItsRun(task: Task): boolean {
   return isFinished(task) || (hasBegunOnlyRun && !isServer(task))
 }
 
-/** A job may have had effects, such as sending mail, so each of its runs counts. */
-const isExcused = (ended: Task | undefined, job: boolean): boolean => !job && ended !== undefined && lackedRoom(ended)
+/**
+ * Returns true if the task itself is to blame for its end, and not a move or its node. A job may have had effects
+ * before it was killed for lack of memory, so that run counts.
+ */
+function isOwnEnd(task: Task, job: boolean): boolean {
+  return endedByItself(task) && !hasEndedWithNode(task) && (job || !lackedRoom(task))
+}
 
 /**
- * Counts the restarts: all tasks of the same spec version except the first. With a window, only those created within it
- * before `task` ended.
+ * Counts the attempts that the spec of `task` has used up. With a window, only those within it before its end count.
  */
-function restartsSoFar(task: Task, history: readonly Task[], job: boolean, windowMs: number): number {
-  const attempts = history
-    .filter((each) => each.specVersion === task.specVersion && !hasNodeFault(each))
-    .sort(newestFirst)
-  // The task is not to blame for a move, or for a node without room.
-  const restarts = attempts
-    .slice(0, -1)
-    .filter((each, index) => each.predecessor?.isMove !== true && !isExcused(attempts[index + 1], job))
-  if (windowMs === 0) return restarts.length
-  const sinceMs = (task.status?.appliedAtMs ?? 0) - windowMs
-  return restarts.filter((restart) => createdAtMs(restart) >= sinceMs).length
+function countEarlierEnds(task: Task, history: readonly Task[], job: boolean, windowMs: number): number {
+  const endedAtMs = ({ status }: Task): number => status?.appliedAtMs ?? 0
+  const sinceMs = windowMs === 0 ? -Infinity : endedAtMs(task) - windowMs
+  const earlier = history.filter(({ id, specVersion }) => id !== task.id && specVersion === task.specVersion)
+  return earlier.filter((each) => isOwnEnd(each, job) && endedAtMs(each) >= sinceMs).length
 }
 
 /** The default delay slows down crash loops. With Compose's meaning, it applies only to those. */

@@ -15,10 +15,8 @@ import {
   type TaskSpec,
 } from '../../../proto/gen/objects.ts'
 import { OWNER_LABEL, STACK_LABEL } from '../../shared/base/stack-labels.ts'
+import { DEFAULT_STOP_GRACE_NS } from './stop-timeout.ts'
 import { DEFAULT_RESTART_DELAY_MS } from './restart.ts'
-
-/** Default of `StopGracePeriod`, in nanoseconds. */
-const DEFAULT_STOP_GRACE_NS = 10_000_000_000
 
 export function isSameTask(left: TaskSpec | undefined, right: TaskSpec | undefined): boolean {
   if (left === undefined || right === undefined) return left === right

@@ -33,8 +33,17 @@ export function withChosenOrder(view: ReadView, service: Service, samples = NO_S
   return shortage === undefined ? { ...service, startFirstVersion: service.specVersion } : service
 }
 
-/** Returns true if a task that moves to a node with room starts there before the old task stops. */
+/**
+ * Returns the order that an update would use, for a task that must leave its node. The two tasks run on different
+ * nodes, so they do not compete for memory.
+ */
 export function startsFirstInMove(view: ReadView, service: Service): boolean {
+  const isChosenByUs = findReleaseEntry(view, service)?.hasOrder === false
+  return isStartFirst(service) || (isChosenByUs && mayStartFirst(view, service))
+}
+
+/** Nobody has asked for an optional move. So it also avoids the pause of a service that has no update settings. */
+export function startsFirstInOptionalMove(view: ReadView, service: Service): boolean {
   // Only a release records whether stop-first was the user's choice or the default.
   const hasOrder = findReleaseEntry(view, service)?.hasOrder ?? service.spec?.update !== undefined
   return hasOrder ? isStartFirst(service) : mayStartFirst(view, service)

@@ -50,8 +50,10 @@ export function findFailedRun(task: Task): Task | undefined {
   return isUnhealthy(task.status) ? task : listRuns([task]).find(hasCrashed)
 }
 
+/** Returns true if the task has ended because its node went down, could not work, or became too small for it. */
 export function hasEndedWithNode(task: Task): boolean {
-  return findTaskCause(task.status)?.code === 'node-down' || hasNodeFault(task)
+  const code = findTaskCause(task.status)?.code
+  return code === 'node-down' || code === 'node-unsuitable' || hasNodeFault(task)
 }
 
 /** Returns true if the task waits, has failed or was stopped because its node could not work. */
@@ -116,11 +118,6 @@ export function isLost(node: Node | undefined): boolean {
 
 export function isDrained(node: Node | undefined): boolean {
   return node?.spec?.availability === NodeAvailability.DRAIN
-}
-
-/** Returns true if the task must leave its node before a reboot. Unlike in a drain, its volumes stay. */
-export function awaitsReboot(task: Task, node: Node | undefined): boolean {
-  return node?.eviction?.taskIds.includes(task.id) === true
 }
 
 export function createdAtMs(task: Task): number {

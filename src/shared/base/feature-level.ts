@@ -16,6 +16,9 @@ export const FEATURE_LEVEL = 12
  */
 export const OLDEST_LEVEL = 11
 
+/** From this level on, a service with placement preferences gets that spread back by itself. */
+export const DECLARED_SPREAD_LEVEL = 12
+
 /** Below this level, database servers could share their files. A restored backup of a cluster may have such a level. */
 export const DATABASES_LEVEL = 7
 

@@ -193,9 +193,12 @@ export interface UncoveredData {
   readonly labelProblem: string
 }
 
-/** A failure has left all its replicas on one node, and another node could take some now. */
+/** All its replicas are on one node or in one branch, and another one could take some now. */
 export interface CrowdedService {
   readonly service: Service
+  /** The node of one replica. */
   readonly nodeId: string
+  /** Set if they share the value of a placement preference, such as a zone. */
+  readonly branch?: { readonly key: string; readonly value: string }
   readonly replicas: number
 }

@@ -3,7 +3,8 @@
  * needs.
  *
  * A connection is known by its DNS lookup, which costs nothing to observe, and which is seen however short the
- * connection is. Only the tasks of stacks with routes are examined and reported.
+ * connection is. Only the tasks of stacks with routes are examined and reported, and the sockets of a task that is
+ * about to move.
  */
 import { TaskState } from '../../../proto/gen/objects.ts'
 import type { NetworkPlane } from '../../overlay/contract.ts'
@@ -41,6 +42,9 @@ export function taskLinks(plane: Pick<NetworkPlane, 'onLookup'>): CreateWorkerFe
     }
   }
 }
+
+const owesSocketCount = ({ task, status }: TaskRunner): boolean =>
+  task.reportsSockets === true && status.state === TaskState.RUNNING && status.links?.sockets === undefined
 
 class LinkObserver {
   readonly #context: FeatureContext
@@ -96,6 +100,16 @@ class LinkObserver {
     const recent = runners.filter((runner) => this.#observationOf(runner).hasSettled !== true)
     for (const runner of recent) await this.#maybeProbe(runner)
     if (recent.length > 0) this.schedule()
+    for (const runner of this.#context.tasks.runners()) if (owesSocketCount(runner)) await this.#countBeforeMove(runner)
+  }
+
+  /** The leader waits only briefly for the count, so a failure is not retried. */
+  async #countBeforeMove(runner: TaskRunner): Promise<void> {
+    try {
+      runner.addLinks({ sockets: (await runner.controller.countSockets?.()) ?? 0 })
+    } catch (error) {
+      this.#context.logger.warn({ taskId: runner.task.id, error: messageOf(error) }, 'cannot read the ports of a task')
+    }
   }
 
   #reportLookups(runner: TaskRunner, { services, endpoints }: AssignedItems): void {

@@ -4,7 +4,7 @@
  *
  * The image's name selects a container's behaviour: `…crash` fails at the start, `…crash-3s` fails after three seconds,
  * `…missing` cannot be pulled, `…done` succeeds, `…slow-stop` takes ten seconds to stop, and `…slow-pull` takes four
- * seconds to prepare.
+ * seconds to prepare. `…slow-start` is ready after three seconds, and `…never-on-n2` never gets ready on that node.
  */
 import {
   Node,
@@ -33,6 +33,7 @@ import { MemoryProposer } from '../../kit/memory-proposer.ts'
 const START_MS = 1_000_000
 const STOP_SLOWLY_MS = 10_000
 const PULL_SLOWLY_MS = 4_000
+const START_SLOWLY_MS = 3_000
 
 function nameOfState(state: number): string {
   return (Object.entries(TaskState).find(([, value]) => value === state)?.[0] ?? String(state)).toLowerCase()
@@ -264,6 +265,12 @@ export class World {
     }
     if (state === TaskState.READY)
       return task.desiredState >= TaskState.RUNNING ? this.#startAgent(task, image, nowMs) : undefined
+    if (state === TaskState.STARTING) {
+      const isUp = image.endsWith('slow-start') && nowMs >= (task.status?.appliedAtMs ?? 0) + START_SLOWLY_MS
+      return isUp ? this.#with(task, TaskState.RUNNING) : undefined
+    }
+    if (task.reportsSockets === true && task.status !== undefined && task.status.links === undefined)
+      return { ...task, status: { ...task.status, links: { sockets: 1, serviceIds: [] } } }
     const crashes = image.endsWith('crash-3s') && nowMs >= (this.#runningSince.get(task.id) ?? nowMs) + 3_000
     return crashes ? this.#with(task, TaskState.FAILED, 'task: non-zero exit (1)') : undefined
   }
@@ -271,6 +278,8 @@ export class World {
   #startAgent(task: Task, image: string, nowMs: number): Task {
     if (image.endsWith('crash')) return this.#with(task, TaskState.FAILED, 'task: non-zero exit (1)')
     if (image.endsWith('done')) return this.#with(task, TaskState.COMPLETE)
+    if (image.endsWith('slow-start') || image.endsWith(`never-on-${task.nodeId}`))
+      return this.#with(task, TaskState.STARTING)
     this.#runningSince.set(task.id, nowMs)
     return this.#with(task, TaskState.RUNNING)
   }

@@ -350,20 +350,15 @@ const factsOf = async (world: World, nowMs = 0) => {
     store.view((view) => ask(readFacts(view, [], [], nowMs)))
 }
 
-test('the replicas of a service leave a node one after the other', async () => {
-  const evict = async (tasks: World['tasks'], taskIds: readonly string[]) =>
-    (await factsOf({ services: [web], tasks: tasks ?? [] }))((facts) =>
-      facts.evict({ nodeId: 'a', sinceMs: 0, running: {}, faults: [], eviction: { taskIds, global: false } }),
-    ).eviction.taskIds.join()
-  const one = task(web, 1, { nodeId: 'a' })
-  const two = task(web, 2, { nodeId: 'a' })
-  assert.equal(await evict([one, two], []), one.id)
-  assert.equal(await evict([one, two], [one.id]), one.id)
-  assert.equal(
-    await evict([task(web, 1, { nodeId: 'b', status: { state: TaskState.STARTING } }), two], [one.id]),
-    one.id,
-  )
-  assert.equal(await evict([task(web, 1, { nodeId: 'b' }), two], [one.id]), `${one.id},${two.id}`)
+test('a reboot waits until the tasks of its node have stopped', async () => {
+  const findRemaining = async (tasks: NonNullable<World['tasks']>) => {
+    const store = await storeWith({ services: [web], tasks })
+    await store.update((view) => view.update('node', { ...view.get('node', 'a')!, eviction: {} }))
+    return store.view((view) => readFacts(view, [], [], 0).findRemainingTask('a'))
+  }
+  const moved = task(web, 1, { nodeId: 'b' })
+  assert.equal(await findRemaining([moved, task(web, 2, { nodeId: 'a' })]), 'a task of service web has not stopped yet')
+  assert.equal(await findRemaining([moved]), '')
 })
 
 test("a task that exits with 0 during a node's turn is no regression, but one that fails is", async () => {

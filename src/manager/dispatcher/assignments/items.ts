@@ -40,6 +40,7 @@ import { imagesOfMount } from '../../../shared/service-spec/mounts.ts'
 import { countRevivals, hasProcess } from '../../../shared/service-spec/process.ts'
 import { ESTIMATE_MARGIN, findEstimate } from '../../placement/index.ts'
 import { effectiveMode, isOfPreview } from '../../service-state.ts'
+import { findStopTimeout } from '../../task-rules/stop-timeout.ts'
 import type { ReadView } from '../../store/contract.ts'
 
 /** The objects that a task needs on its node while it may run. */
@@ -102,6 +103,7 @@ export function concernsAgent(before: Task, after: Task): boolean {
     before.isRevivable !== after.isRevivable ||
     countRevivals(before.status) !== countRevivals(after.status) ||
     before.isMoveCandidate !== after.isMoveCandidate ||
+    before.reportsSockets !== after.reportsSockets ||
     before.needsConfirmation !== after.needsConfirmation ||
     !isDeepStrictEqual(before.supervision, after.supervision) ||
     !isDeepStrictEqual(before.earlierDatabase, after.earlierDatabase) ||
@@ -124,14 +126,6 @@ export function withDerivedFacts(view: ReadView, task: Task): Task {
     ...(isOfPreview(view, task) && { isPreview: true }),
     ...(estimate && { expectedMemoryBytes: Math.round(estimate.memoryBytes / ESTIMATE_MARGIN) }),
   }
-}
-
-/** Returns the seconds of `compose up --timeout`, if such a release is changing the task's service. */
-function findStopTimeout(view: ReadView, { serviceAnnotations, serviceId }: Task): number | undefined {
-  const releases = view.byName('release', stackOf(serviceAnnotations?.labels))
-  const running = releases.find(({ endedAtMs }) => endedAtMs === 0)
-  const isChanged = serviceId !== '' && running?.steps.some((step) => step.serviceId === serviceId) === true
-  return isChanged ? running.stopTimeoutSeconds : undefined
 }
 
 /** Expresses the task's identity in its spec and its desired state, so that workers of earlier versions obey it too. */

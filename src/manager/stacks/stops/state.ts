@@ -10,7 +10,7 @@ import { staysStopped } from '../../../shared/service-spec/stops.ts'
 import { shorten } from '../../history/changes.ts'
 import { listServices } from '../../stack-index.ts'
 import type { ReadView } from '../../store/index.ts'
-import { listReplicas, type Replica } from '../../task-rules/ended.ts'
+import { listReplicas, type ReplicaState } from '../../task-rules/ended.ts'
 import { staysFinished } from '../../task-rules/exit-marks.ts'
 import { isGivenUp, listStoppingTasks } from '../../task-rules/stops.ts'
 import { isLost, mayRun, stateOf } from '../../task-rules/task-life.ts'
@@ -20,12 +20,12 @@ import { findService, stackOfSpec } from '../releases/model/records.ts'
 import { runsOnce } from '../releases/model/specs.ts'
 import { readDependencies } from './selection.ts'
 
-const isComplete = ({ task, hasEnded }: Replica): boolean => hasEnded && stateOf(task) === TaskState.COMPLETE
+const isComplete = ({ task, hasEnded }: ReplicaState): boolean => hasEnded && stateOf(task) === TaskState.COMPLETE
 
-const isReady = (replica: Replica): boolean => isComplete(replica) || stateOf(replica.task) === TaskState.RUNNING
+const isReady = (replica: ReplicaState): boolean => isComplete(replica) || stateOf(replica.task) === TaskState.RUNNING
 
 /** As in Compose, a start has succeeded even if the process has exited since. */
-function wasStarted({ task, hasEnded }: Replica): boolean {
+function wasStarted({ task, hasEnded }: ReplicaState): boolean {
   const { status } = task
   if (hasEnded) return stateOf(task) !== TaskState.REJECTED
   if (stateOf(task) !== TaskState.STARTING) return hasProcess(status)

@@ -2,10 +2,17 @@
 import type { KeptEnvFiles, VariableFile } from '../../api-types/stack-variables.ts'
 import { invalidArgument } from '../../base/errors.ts'
 import { listReferences, type EnvLine } from '../env-file.ts'
-import { relative } from '../files.ts'
-import { valueOf } from '../interpolate.ts'
-import type { MergedFiles } from '../load.ts'
+import { relative, type ComposeDirectory } from '../files.ts'
+import { valueOf, type Environment } from '../interpolate.ts'
 import { toGeneralVariables } from './expand.ts'
+
+/** Where the variables of a project come from. See `MergedFiles`. */
+interface VariableSources {
+  readonly directory: ComposeDirectory
+  readonly stackVariables: Readonly<Record<string, string>>
+  readonly shell: Environment
+  readonly defaults: ReadonlyMap<string, readonly EnvLine[]>
+}
 
 /** Returns the name of the file at an absolute path, as a record has it. */
 export const toRecordedName = (workingDir: string, path: string): string =>
@@ -37,7 +44,7 @@ export interface KnownFile {
 }
 
 /** Returns the files that give values to `${NAME}`. */
-export function listDefaultFiles({ defaults, directory }: MergedFiles): readonly KnownFile[] {
+export function listDefaultFiles({ defaults, directory }: VariableSources): readonly KnownFile[] {
   return [...defaults].map(([path, lines]) => ({
     name: toRecordedName(directory.workingDir, path),
     path,
@@ -52,7 +59,7 @@ export function listDefaultFiles({ defaults, directory }: MergedFiles): readonly
  *
  * @throws invalid-argument `stored-value`
  */
-export function checkKeptLines({ shell, stackVariables }: MergedFiles, files: readonly KnownFile[]): void {
+export function checkKeptLines({ shell, stackVariables }: VariableSources, files: readonly KnownFile[]): void {
   const stored = toGeneralVariables(stackVariables)
   const inOwnFiles = new Set(files.flatMap(({ isKept, lines }) => (isKept ? [] : lines.map(({ Name }) => Name))))
   const isOwn = (name: string): boolean => {

@@ -10,6 +10,7 @@ import {
   TaskState,
   UpdateOrder,
 } from '../../../../proto/gen/objects.ts'
+import { DECLARED_SPREAD_LEVEL } from '../../../../src/shared/base/feature-level.ts'
 import { PackingCluster, replicas, type PartialSpec } from '../../../sim/packing-cluster.ts'
 import { HOUR_MS, MIB, MINUTE_MS, steady } from '../../../sim/packing-workloads.ts'
 
@@ -162,6 +163,48 @@ test('--rebalance keeps the branches of a placement preference even, and skips a
   await cluster.clock.run(5 * MINUTE_MS)
   assert.equal(cluster.homes('web').join(), 'n1,n1,n2,n4')
 })
+
+/** Returns a cluster with two nodes in each of two zones. `web` has one replica on each. */
+async function startInZones(spec: PartialSpec = {}, settings = {}): Promise<PackingCluster> {
+  const cluster = await PackingCluster.start(Array<number>(4).fill(1_000 * MIB), settings)
+  for (const [id, zone] of Object.entries({ n1: 'east', n2: 'east', n3: 'west', n4: 'west' }))
+    await setSpec(cluster, id, { annotations: { labels: { zone } } })
+  const task = { placement: { preferences: [{ spreadDescriptor: 'node.labels.zone' }] }, ...spec.task }
+  await cluster.deploy('web', steady(50 * MIB), { ...replicas(2), ...spec, task })
+  await cluster.clock.run(MINUTE_MS)
+  return cluster
+}
+
+const countInWest = (cluster: PackingCluster): number => cluster.homes('web').filter((id) => id >= 'n3').length
+
+async function cutOffWest(cluster: PackingCluster, thenMs: number): Promise<void> {
+  for (const id of ['n3', 'n4']) await cluster.setPower(id, false)
+  await cluster.clock.run(20_000)
+  for (const id of ['n3', 'n4']) await cluster.setPower(id, true)
+  await cluster.clock.run(thenMs)
+}
+
+test('a service with placement preferences is back in a zone within five minutes after its return', async () => {
+  const cluster = await startInZones(replicas(4))
+  await cutOffWest(cluster, 5 * MINUTE_MS)
+  assert.deepEqual([countInWest(cluster), cluster.moves.length], [2, 2])
+})
+
+test('a zone that keeps failing gets no replicas back', async () => {
+  const cluster = await startInZones()
+  for (let round = 0; round < 5; round += 1) await cutOffWest(cluster, 2 * MINUTE_MS)
+  assert.deepEqual(cluster.moves, [])
+})
+
+for (const [when, spec, settings] of [
+  ['without preferences', { task: { placement: {} } }, {}],
+  ['until an upgrade is finished', {}, { featureLevel: DECLARED_SPREAD_LEVEL - 1 }],
+] as const)
+  test(`no replica moves back unasked ${when}`, async () => {
+    const cluster = await startInZones(spec, settings)
+    await cutOffWest(cluster, 10 * MINUTE_MS)
+    assert.deepEqual([countInWest(cluster), cluster.moves], [0, []])
+  })
 
 test('a move for memory goes to the node with the largest share of room', async () => {
   const cluster = await PackingCluster.start([1_000 * MIB, 2_000 * MIB, 2_000 * MIB])

@@ -18,6 +18,7 @@ function slot(
     task(`t${String(at)}`, ended, {
       specVersion: specVersions[at] ?? 1,
       meta: { createdAtMs: NOW_MS - ageS * 1000 },
+      status: { appliedAtMs: NOW_MS - (agesS[at + 1] ?? 0) * 1000 },
       spec: { restart: policy },
     }),
   )
@@ -46,6 +47,17 @@ for (const [name, tasks, expected] of cases) {
     assert.equal(shouldRestart(tasks.at(-1) as Task, tasks), expected)
   })
 }
+
+test('moves and lost nodes use up no attempt', () => {
+  const spec = { restart: { maxAttempts: 1 } }
+  const moved = task('moved', TaskState.SHUTDOWN, { spec })
+  const lost = task('lost', FAILED, { spec, status: { error: 'its node went down', cause: { code: 'node-down' } } })
+  const [crashed, crashedAgain] = [task('crashed', FAILED, { spec }), task('again', FAILED, { spec })]
+  const leaving = task('leaving', TaskState.RUNNING, { spec })
+  assert.equal(shouldRestart(crashed, [moved, lost, crashed]), true)
+  assert.equal(shouldRestart(leaving, [crashed, leaving]), true)
+  assert.equal(shouldRestart(crashedAgain, [crashed, moved, crashedAgain]), false)
+})
 
 test('a job treats the condition any as on-failure', () => {
   const tasks = slot({ condition: ANY }, COMPLETE, [1])

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { freeSlots, removalOrder, type SlotState } from '../../../../src/manager/orchestrator/scale.ts'
+import { freeSlots, removalOrder } from '../../../../src/manager/orchestrator/scale.ts'
 
 test('the lowest free slots are used', () => {
   assert.deepEqual(freeSlots(new Set([1, 3]), 3), [2, 4, 5])
@@ -8,9 +8,9 @@ test('the lowest free slots are used', () => {
   assert.deepEqual(freeSlots(new Set(), 0), [])
 })
 
-const on = (nodeId: string): SlotState => ({ nodeId, running: true })
-const idle: SlotState = { nodeId: '', running: false }
-const cases: readonly (readonly [string, readonly SlotState[], readonly number[]])[] = [
+const on = (nodeId: string) => [nodeId]
+const idle = undefined
+const cases: readonly (readonly [string, readonly (readonly string[] | undefined)[], readonly number[]])[] = [
   [
     'scaling down removes slots without a running task first, the highest number first',
     [idle, on('a'), idle],

@@ -12,9 +12,10 @@ import {
   NodeState,
   NodeStatus,
 } from '../../../../proto/gen/objects.ts'
-import { decideSlot, type SlotInput } from '../../../../src/manager/orchestrator/slot.ts'
+import { decideSlot, type SlotInput } from '../../../../src/manager/orchestrator/slot/index.ts'
 import type { StoreStep } from '../../../../src/manager/orchestrator/steps.ts'
 import { refusalAmong } from '../../../../src/manager/placement/index.ts'
+import { isDrained } from '../../../../src/manager/task-rules/task-life.ts'
 import type { VolumeStanding } from '../../../../src/manager/volumes/index.ts'
 import { findBlockingCondition } from '../../../../src/shared/causes/conditions.ts'
 import { node, NOW_MS, task } from './builders.ts'
@@ -50,6 +51,11 @@ interface Case {
   /** Tasks of other slots. */
   readonly neighbours?: readonly Task[]
   readonly startFirst?: boolean
+  /** True unless told otherwise. */
+  readonly hasTurn?: boolean
+  /** The scheduler has refused the replacement only for a moment. */
+  readonly expectsRoom?: boolean
+  readonly graceMs?: number
   /** By task id. */
   readonly standings?: Readonly<Record<string, VolumeStanding>>
   /** Ids of tasks with an outdated spec. */
@@ -57,10 +63,11 @@ interface Case {
   readonly steps: readonly string[]
   readonly occupied?: boolean
   readonly outdated?: boolean
+  readonly usesLimit?: boolean
   readonly wakeInMs?: number
 }
 
-const REBOOTING: Node = { ...node('n1'), eviction: { taskIds: ['a'], global: false } }
+const REBOOTING: Node = { ...node('n1'), eviction: {} }
 
 const HUNG: Node = {
   ...node('n1'),
@@ -70,7 +77,120 @@ const nodeFault = { status: { error: 'its node cannot write to its disk', cause:
 const runsOnce = { spec: { restart: { condition: RestartCondition.NONE } } }
 const oneRestart = { spec: { restart: { maxAttempts: 1 } } }
 
+const DRAINING = [node('n1', { drained: true }), node('n2')]
+/** The replacement of task a, which has not been ready for so many seconds. */
+const successor = (state: TaskState, seconds: number, more: DeepPartial<Task> = {}): Task =>
+  task('b', state, {
+    nodeId: 'n2',
+    unreadySinceMs: NOW_MS - seconds * 1_000,
+    predecessor: { taskId: 'a' },
+    meta: { createdAtMs: NOW_MS - 10_000 },
+    ...more,
+  })
+const overlapping = { predecessor: { taskId: 'a', overlaps: true } }
+const unplaceable = { nodeId: '', desiredState: READY, status: { error: 'no suitable node' } }
+
 const cases: readonly Case[] = [
+  {
+    name: 'a ready task on a drained node waits for its turn',
+    tasks: [task('a', RUNNING)],
+    nodes: DRAINING,
+    hasTurn: false,
+    steps: [],
+    usesLimit: false,
+  },
+  {
+    name: 'a task that is not ready leaves without a turn, and its replacement uses the limit',
+    tasks: [task('a', TaskState.STARTING)],
+    nodes: DRAINING,
+    hasTurn: false,
+    steps: ['new READY'],
+    usesLimit: true,
+  },
+  {
+    name: 'a task whose volumes move needs no turn',
+    tasks: [task('a', RUNNING)],
+    nodes: DRAINING,
+    standings: { a: 'moving' },
+    hasTurn: false,
+    steps: ['new READY'],
+  },
+  {
+    name: 'a server is asked for its sockets before it moves, even with start-first',
+    tasks: [task('a', RUNNING, served)],
+    nodes: DRAINING,
+    startFirst: true,
+    steps: ['count-sockets', 'new READY'],
+  },
+  {
+    name: 'a server keeps running for three seconds while its sockets are counted',
+    tasks: [task('a', RUNNING, { reportsSockets: true }), successor(READY, 1, { desiredState: READY, ...newer })],
+    nodes: DRAINING,
+    steps: [],
+    wakeInMs: 2_000,
+  },
+  {
+    name: 'a start-first move waits five minutes for its replacement',
+    tasks: [task('a', RUNNING), successor(TaskState.STARTING, 299, overlapping)],
+    nodes: DRAINING,
+    steps: [],
+    usesLimit: true,
+    wakeInMs: 1_000,
+  },
+  {
+    name: 'after five minutes the old task leaves anyway, and so may the next one',
+    tasks: [task('a', RUNNING), successor(TaskState.STARTING, 300, overlapping)],
+    nodes: DRAINING,
+    steps: ['a → SHUTDOWN'],
+    usesLimit: false,
+  },
+  {
+    name: 'an optional move has no deadline for its old task',
+    tasks: [
+      task('a', RUNNING),
+      successor(TaskState.STARTING, 400, { predecessor: { ...overlapping.predecessor, isMove: true } }),
+    ],
+    nodes: [node('n1'), node('n2')],
+    steps: [],
+  },
+  {
+    name: 'with stop-first, the five minutes begin when the old task has exited',
+    tasks: [task('a', SHUTDOWN, { desiredState: SHUTDOWN }), successor(TaskState.STARTING, 600)],
+    nodes: DRAINING,
+    steps: [],
+    usesLimit: true,
+    wakeInMs: 300_000,
+  },
+  {
+    name: 'replacements that keep failing share one deadline',
+    tasks: [successor(FAILED, 300)],
+    nodes: DRAINING,
+    steps: ['b → SHUTDOWN', 'new READY in 5000'],
+    usesLimit: false,
+  },
+  {
+    name: 'a replacement with nowhere to go holds up no other replica',
+    tasks: [task('a', RUNNING), successor(PENDING, 1, unplaceable)],
+    nodes: DRAINING,
+    steps: ['a → SHUTDOWN'],
+    usesLimit: false,
+  },
+  {
+    name: 'a task stays on a drained node while the other nodes are only silent',
+    tasks: [task('a', RUNNING), successor(PENDING, 1, unplaceable)],
+    nodes: DRAINING,
+    expectsRoom: true,
+    steps: [],
+    usesLimit: true,
+    wakeInMs: 5_000,
+  },
+  {
+    name: 'the replacement waits for the whole grace period of the old task',
+    tasks: [task('a', RUNNING, { desiredState: SHUTDOWN }), task('b', READY, { desiredState: READY, ...newer })],
+    graceMs: 600_000,
+    steps: [],
+    wakeInMs: 600_000,
+  },
   {
     name: 'a running task stays on an unhealthy node',
     tasks: [task('a', RUNNING)],
@@ -172,6 +292,7 @@ const cases: readonly Case[] = [
     nodes: [node('n1', { down: true }), node('n2')],
     standings: { a: 'anchored', b: 'anchored' },
     steps: ['a → SHUTDOWN', 'b → RUNNING'],
+    wakeInMs: 299_000,
   },
   {
     name: 'a replacement that was placed on the node that has returned is withdrawn',
@@ -208,6 +329,7 @@ const cases: readonly Case[] = [
     nodes: [node('n1'), node('n2')],
     standings: { a: 'moving', b: 'anchored' },
     steps: [],
+    wakeInMs: 299_000,
   },
   {
     name: 'a task whose data is replaced stops and gets a replacement, even if its policy is not to restart',
@@ -271,6 +393,7 @@ const cases: readonly Case[] = [
     tasks: [task('a', RUNNING, served), task('b', READY, { nodeId: 'n2', desiredState: READY, ...newer })],
     nodes: [node('n1', { drained: true }), node('n2')],
     steps: ['a drains to SHUTDOWN'],
+    wakeInMs: 299_000,
   },
   {
     name: 'the replacement waits for the old task to stop',
@@ -282,7 +405,7 @@ const cases: readonly Case[] = [
     wakeInMs: 59_000,
   },
   {
-    name: 'the replacement waits at most a minute for the old task to stop',
+    name: 'the replacement waits at most a minute longer than the grace period',
     tasks: [task('a', RUNNING, { desiredState: SHUTDOWN }), task('b', READY, { desiredState: READY, ...newer })],
     steps: ['b → RUNNING'],
   },
@@ -315,12 +438,14 @@ const cases: readonly Case[] = [
     tasks: [task('a', RUNNING), task('b', TaskState.PREPARING, { desiredState: READY, ...newer })],
     dirty: ['a'],
     steps: [],
+    wakeInMs: 299_000,
   },
   {
     name: 'the outdated task stops when its replacement is ready',
     tasks: [task('a', RUNNING), task('b', READY, { desiredState: READY, ...newer })],
     dirty: ['a'],
     steps: ['a → SHUTDOWN'],
+    wakeInMs: 299_000,
   },
   {
     name: 'a replacement that was made for another node, and is refused there, costs the old task nothing',
@@ -397,6 +522,7 @@ const cases: readonly Case[] = [
     dirty: ['a'],
     startFirst: true,
     steps: ['b → RUNNING'],
+    wakeInMs: 299_000,
   },
   {
     name: 'start-first: the old task goes first when it holds the only place',
@@ -520,7 +646,7 @@ const stateName = (state: number): string =>
   Object.entries(TaskState).find(([, value]) => value === state)?.[0] ?? String(state)
 
 function told(step: StoreStep): string {
-  if (step.type === 'desire') return `${step.taskId} → ${stateName(step.state)}`
+  if (step.type === 'desire' || step.type === 'start') return `${step.taskId} → ${stateName(step.state)}`
   if (step.type === 'drain') return `${step.taskId} drains to ${stateName(step.to)}`
   if (step.type !== 'create') return step.type
   const delayMs = step.task.startAfterMs
@@ -532,6 +658,10 @@ for (const {
   tasks,
   nodes = [node('n1')],
   startFirst = false,
+  hasTurn = true,
+  expectsRoom = false,
+  graceMs = 0,
+  usesLimit,
   dirty = [],
   neighbours = [],
   standings = {},
@@ -545,7 +675,14 @@ for (const {
       tasks,
       nowMs: NOW_MS,
       startFirst,
+      hasTurn,
       job: false,
+      departureOf(each) {
+        const home = input.nodeOf(each)
+        return isDrained(home) ? 'drain' : home?.eviction && 'reboot'
+      },
+      graceMsOf: () => graceMs,
+      expectsRoom: () => expectsRoom,
       nodeOf: ({ nodeId }) => nodes.find(({ id }) => id === nodeId),
       standingOf: ({ id }) => standings[id] ?? 'free',
       isDirty: ({ id }) => dirty.includes(id),
@@ -561,6 +698,10 @@ for (const {
     assert.deepEqual(decision.steps.map(told), steps)
     assert.equal(decision.occupied, occupied)
     if (outdated !== undefined) assert.equal(decision.outdated, outdated)
-    assert.equal(decision.wakeAtMs, wakeInMs === undefined ? undefined : NOW_MS + wakeInMs)
+    if (usesLimit !== undefined) assert.equal(decision.usesLimit === true, usesLimit)
+    assert.equal(decision.awaitsTurn === true, !hasTurn && steps.length === 0)
+    // Each replacement also has a deadline, which the cases about moves check.
+    const isCreated = decision.steps.some(({ type }) => type === 'create')
+    if (!isCreated) assert.equal(decision.wakeAtMs, wakeInMs === undefined ? undefined : NOW_MS + wakeInMs)
   })
 }

@@ -5,7 +5,7 @@ import { Service, TaskState, type DeepPartial, type Task } from '../../../../pro
 import { eligibility } from '../../../../src/manager/task-rules/eligibility.ts'
 import { historyLimit } from '../../../../src/manager/task-rules/history-limit.ts'
 import { seededRandom } from '../../../../src/shared/base/random.ts'
-import { decideEviction } from '../../../../src/manager/orchestrator/constraint-enforcer.ts'
+import { decideEviction } from '../../../../src/manager/orchestrator/reservation-enforcer.ts'
 import { isTaskDirty } from '../../../../src/manager/task-rules/dirty.ts'
 import { decideDrain } from '../../../../src/manager/orchestrator/drain.ts'
 import { newTask } from '../../../../src/manager/orchestrator/index.ts'
@@ -264,24 +264,15 @@ for (const [name, input, expected] of drains) {
   })
 }
 
-test('eviction: tasks whose service no longer allows their node, and those beyond its resources', () => {
-  const hungry = (id: string, memoryBytes: number): Task =>
-    task(id, RUNNING, { spec: { resources: { reservations: { memoryBytes } } } })
-  const picky = service({ spec: { task: { placement: { constraints: ['node.hostname==other'] } } } })
-  const evict = (place: ReturnType<typeof node>, tasks: readonly Task[], owner?: Service): string =>
-    say(
-      decideEviction(
-        place,
-        tasks.map((one) => ({ task: one, service: owner })),
-        NOW_MS,
-      ),
-    )
-  assert.equal(evict(node('n1'), [task('a', RUNNING), task('b', ASSIGNED)], picky), 'declare a, declare b')
-  assert.equal(evict(node('n1'), [task('a', RUNNING)], service()), '')
-  assert.equal(evict(node('n1'), [hungry('a', 3e9), hungry('b', 2e9), hungry('c', 1e9)]), 'declare b')
-  assert.equal(evict(node('n1', { drained: true }), [task('a', RUNNING)], picky), '')
-  assert.equal(evict(node('n1'), [task('a', FAILED)], picky), '')
-  const [rejection] = decideEviction(node('n1'), [{ task: task('a', RUNNING), service: picky }], NOW_MS)
+test('a node that has become smaller loses the tasks whose reservations no longer fit', () => {
+  const hungry = (id: string, memoryBytes: number, state: TaskState = RUNNING): Task =>
+    task(id, state, { spec: { resources: { reservations: { memoryBytes } } } })
+  const evict = (place: ReturnType<typeof node>, tasks: readonly Task[]): string =>
+    say(decideEviction(place, tasks, NOW_MS))
+  assert.equal(evict(node('n1'), [hungry('a', 3e9), hungry('b', 2e9, ASSIGNED), hungry('c', 1e9)]), 'declare b')
+  assert.equal(evict(node('n1', { drained: true }), [hungry('a', 5e9)]), '')
+  assert.equal(evict(node('n1'), [hungry('a', 5e9, FAILED)]), '')
+  const [rejection] = decideEviction(node('n1'), [hungry('a', 5e9)], NOW_MS)
   assert.partialDeepStrictEqual(rejection, { cause: { code: 'node-unsuitable' } })
 })
 

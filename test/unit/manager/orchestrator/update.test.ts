@@ -20,6 +20,8 @@ class Update {
   service: Service
   progress: UpdateProgress | undefined
   readonly outdated: Set<number>
+  readonly busy = new Set<number>()
+  readonly unready = new Set<number>()
 
   constructor(config: DeepPartial<UpdateConfig>, slots: number, more: DeepPartial<Service> = {}) {
     this.service = service({ specVersion: 2, ...more, spec: { update: config, rollback: config } })
@@ -33,6 +35,8 @@ class Update {
       progress: this.progress,
       outdated: this.outdated,
       incoming: new Map(),
+      busy: this.busy,
+      isReady: (key) => !this.unready.has(Number(key)),
       nowMs: this.nowMs,
     })
     this.progress = decision.progress
@@ -255,4 +259,28 @@ test('another spec begins another update', () => {
   update.service = { ...update.service, specVersion: 3, updateStatus: undefined }
   update.outdated.add(1)
   assert.deepEqual(update.decide().replace, [1])
+})
+
+test('an update takes the slots without a ready task first', () => {
+  const update = new Update({ parallelism: 1 }, 3)
+  update.unready.add(3)
+  assert.deepEqual(update.decide().replace, [3])
+})
+
+test('an update shares its limit with a slot that is being moved or restarted', () => {
+  const update = new Update({ parallelism: 2 }, 3)
+  update.busy.add(4)
+  assert.deepEqual([update.decide().replace, update.decide().replace], [[1], []])
+  update.busy.clear()
+  assert.deepEqual(update.decide().replace, [2])
+})
+
+test('an update does not wait for a slot that had no node before, nor for its delay', () => {
+  const config = { parallelism: 1, delayNs: 60e9, monitorNs: 1e9 }
+  const update = new Update(config, 2)
+  update.unready.add(2)
+  assert.deepEqual(update.decide().replace, [2])
+  const refused = task('t2', PENDING, { nodeId: '', hadNoNode: true, status: { error: 'no suitable node' } })
+  update.progress?.observe(2, refused, updateConfigOf(update.service), update.nowMs)
+  assert.deepEqual([update.decide().replace, update.progress?.failures], [[1], []])
 })

@@ -416,7 +416,7 @@ test('a global replica stops for a planned reboot, and then starts in the same c
     await scene.write((view) => view.update('node', { ...view.get('node', worker.nodeId)!, eviction }))
     await scene.run(5_000)
   }
-  await evict({ taskIds: [], global: true })
+  await evict({})
   assert(!worker.containers.isRunning(taskId))
   worker.crash(true)
   await scene.run(20_000)

@@ -4,7 +4,7 @@ import { NodeState, OperationPhase, TaskState, type Task, type VolumeOperation }
 import { systemRandom } from '../../../../src/shared/base/ids.ts'
 import { silentLogger } from '../../../../src/shared/base/logger.ts'
 import { cancelMove } from '../../../../src/manager/control/volumes.ts'
-import { createConstraintEnforcer } from '../../../../src/manager/orchestrator/constraint-enforcer.ts'
+import { findDeparture } from '../../../../src/manager/task-rules/departure.ts'
 import { findObsoleteHoldings } from '../../../../src/manager/replication/loop.ts'
 import { withContainer } from '../../../../src/manager/stacks/releases/model/specs.ts'
 import { describeStranding } from '../../../../src/manager/volumes/displaced.ts'
@@ -289,17 +289,13 @@ test('a volume no longer says that it cannot move once it may stay', async (t) =
   )
 })
 
-test('a new constraint rejects a task without data, but never one whose volume has to move first', async (t) => {
+test('a broken constraint moves a task without data, but never one whose volume has to move first', async () => {
   const bound = service('db', { constraints: ['node.id==b'] })
   const free = service('web', { constraints: ['node.id==b'], sources: [] })
   const tasks = [task(bound, 1, { nodeId: 'a', volumeIds: [own.id] }), task(free, 1, { nodeId: 'a' })]
   const store = await storeWith({ services: [bound, free], tasks, volumes: [own] })
-  const loop = createConstraintEnforcer({ store, clock: store.clock, random: systemRandom, logger: silentLogger })
-  await loop.start()
-  t.after(() => loop.stop())
-  const listStates = () => store.view((view) => tasks.map(({ id }) => view.get('task', id)?.status?.state))
-  await eventually('the rejection', async () => listStates().includes(TaskState.REJECTED), 20_000)
-  assert.deepEqual(listStates(), [TaskState.RUNNING, TaskState.REJECTED])
+  const departures = store.view((view) => [bound, free].map((each, at) => findDeparture(view, each, tasks[at]!)))
+  assert.deepEqual(departures, [undefined, 'constraint'])
 })
 
 for (const [what, container, privileged] of [

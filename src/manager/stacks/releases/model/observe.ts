@@ -15,6 +15,7 @@ import { findTaskCause } from '../../../../shared/causes/tasks.ts'
 import { isHeldBack } from '../../../../shared/service-spec/databases.ts'
 import { isUnhealthy, listEarlierRuns } from '../../../../shared/service-spec/process.ts'
 import { shorten } from '../../../history/changes.ts'
+import { isBeingEmptied } from '../../../task-rules/departure.ts'
 import { isTaskDirty } from '../../../task-rules/dirty.ts'
 import { eligibility } from '../../../task-rules/eligibility.ts'
 import { staysFinished } from '../../../task-rules/exit-marks.ts'
@@ -27,6 +28,7 @@ import {
   isDead,
   isDrained,
   isLost,
+  isStuck,
   isUnplaced,
 } from '../../../task-rules/task-life.ts'
 import { shouldRun, mayRun, newestFirst, stateOf } from '../../../task-rules/task-life.ts'
@@ -46,8 +48,10 @@ const MAX_ERROR_LENGTH = 400
 
 export interface TaskCensus {
   readonly service: Service
-  /** Number of slots, or of nodes for a global service. */
+  /** Number of slots, or of nodes for a global service. It leaves out `nodeless`. */
   readonly desired: number
+  /** Slots that had no node before their task got the current spec, and have none now. The rest ignores them. */
+  readonly nodeless: number
   /** Slots whose task has the current spec and is running or has completed. For a job, only completed tasks count. */
   readonly ready: number
   /** Slots whose task is running or has completed, or has started but is not healthy yet. */
@@ -66,7 +70,10 @@ export function observe(view: ReadView, service: Service): TaskCensus {
   const tasks = listCountedTasks(view, service)
   const isCurrent = createCurrentCheck(view, service)
   const bySlot = Map.groupBy(tasks.filter(isCurrent), ({ slot, nodeId }) => slot || nodeId)
-  const slots = [...bySlot.values()].map((slot) => slot.toSorted(newestFirst))
+  const allSlots = [...bySlot.values()].map((slot) => slot.toSorted(newestFirst))
+  const desired = countDesired(view, service)
+  const slots = service.jobStatus === undefined ? withoutNodeless(view, allSlots, desired) : allSlots
+  const nodeless = allSlots.length - slots.length
 
   const hasLostNode = (task: Task): boolean => task.nodeId !== '' && isLost(view.get('node', task.nodeId))
   const isActiveIn = (task: Task, state: TaskState): boolean =>
@@ -80,13 +87,23 @@ export function observe(view: ReadView, service: Service): TaskCensus {
   const isJob = service.jobStatus !== undefined
   return {
     service,
-    desired: countDesired(view, service),
+    desired: desired - nodeless,
+    nodeless,
     ready: countSlots(isJob ? isDone : isReady),
     started: countSlots(hasStarted),
     completed: countSlots(isDone),
     outdated: isJob ? 0 : tasks.filter(isOutdated).length,
     slots,
   }
+}
+
+/** A dead or drained node must not block a release. But one new task has to run, to show that the release works. */
+function withoutNodeless(view: ReadView, slots: TaskCensus['slots'], desired: number): TaskCensus['slots'] {
+  const hadNoNode = (task: Task): boolean =>
+    task.hadNoNode === true || isBeingEmptied(view.get('node', task.predecessor?.nodeId ?? ''))
+  const isNodeless = ([newest]: readonly Task[]): boolean =>
+    newest !== undefined && isStuck(newest) && hadNoNode(newest)
+  return slots.filter(isNodeless).length < desired ? slots.filter((slot) => !isNodeless(slot)) : slots
 }
 
 /** Returns a service's tasks, except in slots being removed and on nodes where a global service is not updated. */

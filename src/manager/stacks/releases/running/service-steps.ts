@@ -110,6 +110,7 @@ function followUpdate(run: Run, step: ReleaseStep, service: Service): StepResult
   } else if (!hasEnded(step) && isSettled(census)) {
     run.end(step)
     notePause(run, step, service)
+    noteNodeless(run, step, census)
   }
   noteFinish(run, step, census)
   return CONTINUE
@@ -120,6 +121,12 @@ function noteFinish(run: Run, step: ReleaseStep, { completed, desired }: TaskCen
   if (step.hasFinished === true || completed < Math.max(1, desired)) return
   run.changeStep(step, { hasFinished: true })
   run.note(`${step.name} has exited with status 0, and stays ended; if it is a server, give it restart: always`)
+}
+
+function noteNodeless(run: Run, { name }: ReleaseStep, { nodeless, desired }: TaskCensus): void {
+  if (nodeless === 0) return
+  const replicas = `${nodeless} of the ${nodeless + desired} replicas of ${name}`
+  run.note(`no node can take ${replicas}, as before the release; the new version starts there when one can`)
 }
 
 /**

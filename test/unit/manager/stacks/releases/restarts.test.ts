@@ -64,13 +64,13 @@ test('a node restarts a crashed container in its task, and reports the exit', as
 
 test('a task that fits on no other node stops for a planned reboot, and keeps its container', async () => {
   const scene = await withWeb()
-  const { id, nodeId } = newestTask(scene)
+  const { nodeId } = newestTask(scene)
   await scene.deploy({ services: { web: { constraint: `node.id == ${nodeId}` } } })
   const evict = async (eviction: Node['eviction']): Promise<void> => {
     await scene.write((view) => view.update('node', { ...view.get('node', nodeId)!, eviction }))
     await scene.run(4_000)
   }
-  await evict({ taskIds: [id], global: false })
+  await evict({})
   assert.deepEqual(scene.listRunning(), [])
   const { worker } = lastStart(scene)
   worker.crash(true)

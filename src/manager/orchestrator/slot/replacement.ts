@@ -1,0 +1,89 @@
+/** Decides whether a slot needs a new task, and creates it. */
+import { TaskState, type Task } from '../../../../proto/gen/objects.ts'
+import { isServer } from '../../../shared/service-spec/process.ts'
+import { countKills, findPredecessor } from '../../task-rules/predecessor.ts'
+import { hasHadItsRun, shouldRestart } from '../../task-rules/restart.ts'
+import { isDead, isLost, isServing, isUnplaced, shouldRun, stateOf } from '../../task-rules/task-life.ts'
+import type { CreateStep, SlotInput } from './contract.ts'
+import { isReady, mayReturn, type Roles } from './roles.ts'
+import { isInTheWay } from './waits.ts'
+
+/** Returns the task that must be replaced, or undefined if there is none or its replacement already exists. */
+export function findCause({ isDirty }: SlotInput, { fit, leaving, failed, lost, evicted }: Roles): Task | undefined {
+  const causes = [...failed, ...lost, ...evicted, ...leaving]
+  const current = causes.find((task) => !isDirty(task))
+  const [kept] = fit
+  if (kept === undefined) return current ?? causes[0]
+  // The outdated task still runs, but the task that was to replace it has failed.
+  return isDirty(kept) ? current : undefined
+}
+
+/** Returns true if the restart policy lets a new task follow this one, or does not apply to it. */
+export function mayReplace(task: Task, input: SlotInput): boolean {
+  const { tasks, job, stop, nodeOf, standingOf, departureOf } = input
+  if (task.runsAgain === true || (!isDead(task) && (stop !== undefined || task.stop !== undefined))) return true
+  if (hasHadItsRun(task)) return false
+  if (isDead(task)) return shouldRestart(task, tasks, job)
+  const followsData = ['moving', 'evicted'].includes(standingOf(task))
+  const isMovedServer = departureOf(task) !== undefined && !isLost(nodeOf(task)) && isServer(task)
+  return followsData || isMovedServer || shouldRestart(task, tasks, job)
+}
+
+/**
+ * Returns true if replacing the task would cost the service a ready replica, and nothing else paces that. A slot that
+ * already has a second task has had its turn.
+ */
+export function needsTurn(task: Task, input: SlotInput): boolean {
+  const { tasks, job, stop, standingOf, departureOf } = input
+  if (job || stop !== undefined || !isReady(task, input) || tasks.filter(shouldRun).length > 1) return false
+  const departure = departureOf(task)
+  const standing = standingOf(task)
+  // Volumes move by their own rules, and take their tasks along. They stay for a reboot.
+  return departure !== undefined && (standing === 'free' || (standing === 'anchored' && departure === 'reboot'))
+}
+
+/**
+ * Returns true if only its sockets can tell when the successor of a task that leaves is ready. Otherwise the next
+ * replica would leave while that server still starts.
+ */
+export function showsReadinessBySockets(task: Task, input: SlotInput): boolean {
+  const isMoved = isReady(task, input) && input.departureOf(task) !== undefined
+  return isMoved && !input.job && isServing(task) && task.readyPorts === undefined
+}
+
+interface Reasons {
+  /** The task of the current spec whose end or departure has made the replacement necessary. */
+  readonly cause?: Task | undefined
+  readonly delayMs?: number
+  /** See `Task.lost_nodes`. */
+  readonly lostNodes?: number
+}
+
+/** Returns the step that creates a replacement. Its desired state is READY while it must wait. */
+export function createReplacement(input: SlotInput, { cause, delayMs = 0, lostNodes = 0 }: Reasons = {}): CreateStep {
+  const { tasks, nowMs, startFirst } = input
+  const running = input.job ? TaskState.COMPLETE : TaskState.RUNNING
+  const desiredState = delayMs > 0 || mustWait(input) ? TaskState.READY : running
+  const made = input.make(desiredState, delayMs > 0 ? nowMs + delayMs : 0, lostNodes)
+  // A series of tasks that keep failing has one deadline.
+  const inheritedMs = cause !== undefined && stateOf(cause) !== TaskState.RUNNING ? cause.unreadySinceMs : undefined
+  const task = { ...made, unreadySinceMs: inheritedMs ?? nowMs, ...(hasNoNode(input) && { hadNoNode: true }) }
+  const replaced = findPredecessor(tasks)
+  if (replaced === undefined) return { type: 'create', task }
+  const predecessor = { ...replaced, overlaps: startFirst, ...(cause && countKills(cause)) }
+  return { type: 'create', task: { ...task, predecessor } }
+}
+
+function mustWait(input: SlotInput): boolean {
+  return input.tasks.some(
+    (task) =>
+      // The scheduler may place the replacement on the node that has just returned. It must not start there unasked.
+      mayReturn(task, input) || showsReadinessBySockets(task, input) || (!input.startFirst && isInTheWay(task, input)),
+  )
+}
+
+/** Returns true if the slot has tasks that should run, and none of them is on a node that is up. */
+function hasNoNode({ tasks, nodeOf }: SlotInput): boolean {
+  const active = tasks.filter(shouldRun)
+  return active.length > 0 && active.every((task) => isUnplaced(task) || isLost(nodeOf(task)))
+}

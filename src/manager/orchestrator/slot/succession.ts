@@ -1,0 +1,134 @@
+/**
+ * Decides how the task that stays takes over from the other tasks of its slot.
+ *
+ * With stop-first, the new task is prepared, then the old one stops, and then the new one starts. With start-first, the
+ * old task stops when the new one is ready.
+ */
+import { TaskState, type Task } from '../../../../proto/gen/objects.ts'
+import { isHeldBack } from '../../../shared/service-spec/databases.ts'
+import { hasProcess } from '../../../shared/service-spec/process.ts'
+import { isStoppedTask } from '../../../shared/service-spec/stops.ts'
+import { belongsOn } from '../../placement/index.ts'
+import { createdAtMs, isBlockedByNode, isDrained, isStuck } from '../../task-rules/task-life.ts'
+import { isUnplaced, newestFirst, shouldRun, stateOf } from '../../task-rules/task-life.ts'
+import { stopStep, type StoreStep } from '../steps.ts'
+import type { SlotInput } from './contract.ts'
+import { isReady, mayReturn } from './roles.ts'
+import { findExitDeadlineMs, findReadyDeadlineMs, isInTheWay } from './waits.ts'
+
+/** A node counts the sockets of a task within a second. One that runs an earlier version never does. */
+const SOCKET_COUNT_TIMEOUT_MS = 3_000
+
+interface Progress {
+  readonly steps: readonly StoreStep[]
+  readonly wakeAtMs?: number | undefined
+}
+
+/** @param outgoing the other tasks of the slot that still work */
+export function decideSuccession(input: SlotInput, kept: Task, outgoing: readonly Task[]): Progress {
+  const countDeadlineMs = createdAtMs(kept) + SOCKET_COUNT_TIMEOUT_MS
+  const lacksCount = (old: Task): boolean =>
+    old.reportsSockets === true && old.status?.links?.sockets === undefined && isReady(old, input)
+  if (input.nowMs < countDeadlineMs && outgoing.some(lacksCount)) return { steps: [], wakeAtMs: countDeadlineMs }
+
+  const retirements = outgoing
+    .filter((old) => mayRetire(old, kept, input))
+    .map((old) => stopStep(old, TaskState.SHUTDOWN, input.nowMs))
+  const start = decideStart(input, kept)
+  const keptWaits = kept.desiredState === TaskState.READY && start.steps.length === 0
+  const needsOldTask = retirements.length === 0 && (keptWaits || startsFirst(kept, input))
+  const resumptions = needsOldTask ? outgoing.flatMap((old) => decideResumption(input, old, kept)) : []
+  return { steps: [...retirements, ...resumptions, ...start.steps], wakeAtMs: start.wakeAtMs }
+}
+
+/** Returns true if the task may run beside the tasks that it replaces. */
+export function startsFirst({ predecessor, exclusive }: Task, { tasks, startFirst, stop }: SlotInput): boolean {
+  // An exclusive task waits for the old one on its node, even if the service has become start-first since.
+  if (exclusive || stop !== undefined) return false
+  if (predecessor?.isMove === true) return predecessor.overlaps
+  // A move that has begun with start-first keeps that order, even if its drain is cancelled.
+  const hasBegunSo =
+    predecessor?.overlaps === true && tasks.some((old) => old.id === predecessor.taskId && shouldRun(old))
+  return startFirst || hasBegunSo
+}
+
+/** Returns true if the old task may stop in favour of the task that stays. The first rule that applies decides. */
+function mayRetire(old: Task, kept: Task, input: SlotInput): boolean {
+  const standing = input.standingOf(old)
+  // The move of its volumes says when it stops.
+  if (standing === 'moving') return false
+  if (isOverdue(old, kept, input)) return true
+  // The old task keeps serving, unless it holds the only room on a node that works.
+  if (hasProcess(old.status) && isBlockedByNode(kept, input.nodeOf(kept)))
+    return !input.fitsElsewhere(kept) && input.fitsElsewhere(kept, old)
+  if (stateOf(kept) >= (startsFirst(kept, input) ? TaskState.RUNNING : TaskState.READY)) return true
+  // A rollback has returned to an earlier task. The failed one must go, even if that task is not ready.
+  if (kept.status?.process !== undefined && newestFirst(old, kept) < 0 && stateOf(old) < TaskState.RUNNING) return true
+  // The new server waits for the old one: on a file server, or with start-first if only the node has recognised it.
+  if (isHeldBack(kept.status)) return true
+  if (!isStuck(kept)) return false
+  if (standing === 'stranded') return true
+  return !(standing === 'anchored' && awaitsVolumes(old, kept, input)) && mayMakeRoom(old, kept, input)
+}
+
+/** Returns true if the task must leave, and has waited long enough for its successor. So every drain ends. */
+function isOverdue(old: Task, kept: Task, input: SlotInput): boolean {
+  if (input.departureOf(old) === undefined || input.standingOf(old) !== 'free') return false
+  return findReadyDeadlineMs(kept, input) <= input.nowMs
+}
+
+/** Returns true if the new task needs the data on another node, and it is not decided yet whether the data can move. */
+function awaitsVolumes(old: Task, kept: Task, { nodeOf }: SlotInput): boolean {
+  const node = nodeOf(old)
+  return node !== undefined && kept.volumeNodeId !== '' && (isDrained(node) || !belongsOn(kept.spec, node))
+}
+
+/**
+ * Returns true if the old task should stop although the new one has no node. That helps if the old task holds the room
+ * that the new one needs. Otherwise it would only leave the slot without a running task.
+ */
+function mayMakeRoom(old: Task, kept: Task, input: SlotInput): boolean {
+  const { startFirst, nodeOf, refusal, departureOf, expectsRoom } = input
+  // An optional move has created the new task for another node. Stopping the old task frees nothing there.
+  if (kept.nodeId !== '' && kept.nodeId !== old.nodeId) return false
+  const node = nodeOf(old)
+  if (node === undefined) return true
+  // A task with nowhere to go stops. During an election, however, nodes refuse tasks only for a moment.
+  if (departureOf(old) !== undefined) return !isReady(old, input) || !expectsRoom(kept)
+  if (kept.volumeNodeId !== '' && kept.volumeNodeId !== old.nodeId) return false
+  const remaining = refusal(kept, node, old)?.kind
+  if (startFirst) return remaining === undefined && refusal(kept, node) !== undefined
+  // With stop-first, the old tasks of several slots may have to stop before the first new one fits.
+  return remaining !== 'unavailable' && remaining !== 'disk'
+}
+
+function decideStart(input: SlotInput, kept: Task): Progress {
+  const { tasks, nowMs } = input
+  if (kept.desiredState !== TaskState.READY || !mayStart(kept, input)) return { steps: [] }
+  if (kept.startAfterMs > nowMs) return { steps: [], wakeAtMs: kept.startAfterMs }
+  const mayBeWithdrawn = isUnplaced(kept) && tasks.some((task) => mayReturn(task, input))
+  if (mayBeWithdrawn) return { steps: [] }
+  const inTheWay = startsFirst(kept, input) ? [] : tasks.filter((task) => task !== kept && isInTheWay(task, input))
+  if (inTheWay.length === 0) return { steps: [toStart(kept, input)] }
+  return { steps: [], wakeAtMs: Math.max(...inTheWay.map((task) => findExitDeadlineMs(task, input))) }
+}
+
+/** Starts an old task whose stop has ended. Its replacement may wait for hours, while their volumes are copied. */
+function decideResumption(input: SlotInput, old: Task, kept: Task): readonly StoreStep[] {
+  if (!isStoppedTask(old) || !mayStart(old, input)) return []
+  const hasRival = input.tasks.some((task) => task !== old && task !== kept && isInTheWay(task, input))
+  return hasRival ? [] : [toStart(old, input)]
+}
+
+function mayStart(task: Task, { stop, isDirty, isUpdatePaused }: SlotInput): boolean {
+  if (stop !== undefined) return false
+  // The spec has changed during a stop. The old program must not meet migrated data, so the update replaces it first.
+  const awaitsUpdate = task.stop !== undefined && isDirty(task) && isUpdatePaused !== true
+  return !awaitsUpdate
+}
+
+function toStart({ id, predecessor, stop }: Task, { tasks, job, nowMs }: SlotInput): StoreStep {
+  const moved = tasks.find((task) => task.id === predecessor?.taskId && task.reportsSockets === true)
+  const awaitedSockets = stop === undefined ? moved?.status?.links?.sockets : undefined
+  return { type: 'start', taskId: id, state: job ? TaskState.COMPLETE : TaskState.RUNNING, awaitedSockets, nowMs }
+}

@@ -1,0 +1,51 @@
+/** How long a slot waits: for an old task to exit, and for a new task to become ready. */
+import { TaskState, type Task } from '../../../../proto/gen/objects.ts'
+import { findBlockingCondition } from '../../../shared/causes/conditions.ts'
+import { READY_TIMEOUT_MS } from '../../task-rules/departure.ts'
+import { OLD_TASK_WAIT_MS } from '../../task-rules/restart.ts'
+import { createdAtMs, isLost, mayRun, shouldRun, stateOf } from '../../task-rules/task-life.ts'
+import type { SlotInput } from './contract.ts'
+
+/** Returns true if the task may still run on a reachable node, so that a stop-first successor must not start. */
+export function isInTheWay(task: Task, input: SlotInput): boolean {
+  const { nodeOf, standingOf, job, nowMs } = input
+  if (!mayRun(task) || isLost(nodeOf(task))) return false
+  // An unhealthy node may never confirm the stop. Only a task that can still change data is worth the wait.
+  if (task.desiredState > TaskState.COMPLETE && findBlockingCondition(nodeOf(task)) !== undefined) {
+    const mayChangeData = job || (task.exclusive && standingOf(task) !== 'evicted')
+    if (!mayChangeData) return false
+  }
+  return findExitDeadlineMs(task, input) > nowMs
+}
+
+/**
+ * Returns when to stop waiting for a task's exit; Infinity until it has been told to stop. Its node has killed it long
+ * before that. The time of the order is not stored, so the wait counts from the task's last change.
+ */
+export function findExitDeadlineMs(task: Task, { graceMsOf }: SlotInput): number {
+  if (task.desiredState <= TaskState.COMPLETE) return Infinity
+  return (task.meta?.updatedAtMs ?? 0) + graceMsOf(task) + OLD_TASK_WAIT_MS
+}
+
+/**
+ * Returns when the service stops waiting for a task to become ready. The time counts from the moment at which the task
+ * could start, and does not run while an old task is still stopping. Nothing waits for the first task of a slot.
+ */
+export function findReadyDeadlineMs(task: Task, input: SlotInput): number {
+  const hasRival = input.tasks.some((each) => each !== task && shouldRun(each))
+  const unreadySinceMs = task.unreadySinceMs ?? (hasRival ? createdAtMs(task) : undefined)
+  if (unreadySinceMs === undefined) return -Infinity
+  if (task.predecessor?.overlaps === true) return unreadySinceMs + READY_TIMEOUT_MS
+  const stopped = input.tasks.filter((each) => !shouldRun(each))
+  const stopping = stopped.filter((each) => isInTheWay(each, input))
+  if (stopping.length > 0) return Math.max(...stopping.map((each) => findExitDeadlineMs(each, input)))
+  const exitsMs = stopped
+    .filter((each) => stateOf(each) === TaskState.SHUTDOWN)
+    .map(({ status }) => status?.appliedAtMs ?? 0)
+  return Math.max(unreadySinceMs, ...exitsMs) + READY_TIMEOUT_MS
+}
+
+export function earliest(...timesMs: readonly (number | undefined)[]): number | undefined {
+  const first = Math.min(...timesMs.map((timeMs) => timeMs ?? Infinity))
+  return first === Infinity ? undefined : first
+}
