@@ -33,7 +33,7 @@ export type StoreStep =
     }
   /** Asks the node how many sockets a task has, before it moves. */
   | { readonly type: 'count-sockets'; readonly taskId: string }
-  /** Lowers or ends the task's desired state immediately. */
+  /** Stops or halts a task immediately. */
   | { readonly type: 'desire'; readonly taskId: string; readonly state: TaskState }
   /** Stops a task that its node cannot start. That uses up no restart attempt. */
   | { readonly type: 'displace'; readonly taskId: string }
@@ -81,6 +81,7 @@ const EXECUTORS: Executors = {
       if (state !== TaskState.RUNNING) return { ...started, handover: undefined }
       return withJoining(view, { ...started, stop: undefined, unreadySinceMs: nowMs })
     })
+    preventRevokedStart(view, taskId)
   },
   'count-sockets'(view, { taskId }) {
     changeTask(view, taskId, (task) => ({ ...task, reportsSockets: true }))
@@ -91,7 +92,6 @@ const EXECUTORS: Executors = {
       const changed = { ...task, desiredState: state }
       return task.stop === undefined ? changed : { ...changed, handover: undefined }
     })
-    preventRevokedStart(view, taskId)
   },
   halt(view, { taskId, order, nowMs }) {
     changeTask(view, taskId, (task) => ({

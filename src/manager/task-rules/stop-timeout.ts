@@ -17,7 +17,7 @@ export function findStopTimeout(view: ReadView, { serviceAnnotations, serviceId 
 
 /** Returns the time after which the task's node kills it. The node chooses among the same values. */
 export function findGraceMs(view: ReadView, task: Task): number {
-  const seconds = task.stop?.timeoutSeconds ?? findStopTimeout(view, task)
+  const seconds = task.stop?.timeoutSeconds ?? task.stopTimeoutSeconds ?? findStopTimeout(view, task)
   if (seconds !== undefined) return seconds < 0 ? Infinity : seconds * 1_000
   const runtime = task.spec?.runtime
   return nsToMs((runtime?.$case === 'container' ? runtime.value.stopGracePeriodNs : undefined) ?? DEFAULT_STOP_GRACE_NS)
