@@ -9,8 +9,8 @@ import {
   findPublicContainerName,
   listNamePrefixes,
   parseNumberedName,
-  toRunName,
 } from '../../shared/service-spec/compose-names.ts'
+import { toRunName } from '../../shared/syntax/run-name.ts'
 import { isStoppedTask } from '../../shared/service-spec/stops.ts'
 import { containerName } from '../../shared/service-spec/templates.ts'
 import type { ReadView, StoreIndex } from '../store/contract.ts'

@@ -54,7 +54,8 @@ export class Spread {
   /** Compares the spread after a move with the present one. A series of better moves always ends. */
   compareMove(source: Node, target: Node): SpreadChange {
     const from = this.#pathOf(source)
-    const [sourceCounts, targetCounts] = [this.count(source), this.count(target)]
+    const sourceCounts = this.count(source)
+    const targetCounts = this.count(target)
     for (const [level, branch] of this.#pathOf(target).entries()) {
       if (branch === from[level]) continue
       const gap = (sourceCounts[level] ?? 0) - (targetCounts[level] ?? 0)

@@ -5,7 +5,6 @@
 import type { Annotations, ServiceSpec, Task } from '../../../proto/gen/objects.ts'
 import { CONFINED_LABEL, STACK_LABEL } from '../base/stack-labels.ts'
 import { invalidArgument } from '../base/errors.ts'
-import { SHORT_ID_LENGTH } from '../base/ids.ts'
 
 /** Splits `shop-db-1` into the prefix `shop-db-` and its number. Returns undefined if the name has no number. */
 export function parseNumberedName(name: string): { readonly prefix: string; readonly number: number } | undefined {
@@ -20,10 +19,6 @@ export function listNamePrefixes(service: Annotations | undefined): readonly str
   const shortName = service.name.slice(stack.length + 1)
   return [`${stack}-${shortName}-`, `${service.name}_`]
 }
-
-/** Returns the name that Compose would give a one-off container: `shop-web-run-` and the start of its id. */
-export const toRunName = (stack: string, service: string, taskId: string): string =>
-  `${stack}-${service.replace(`${stack}_`, '')}-run-${taskId.slice(0, SHORT_ID_LENGTH)}`
 
 /**
  * Returns the `container_name` if it is valid for all users. A deployer could otherwise name a container `postgres` or

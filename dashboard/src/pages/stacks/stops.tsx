@@ -15,7 +15,7 @@ const EXPLANATIONS = {
 } as const
 
 const hasFinished = ({ JobStatus, ServiceStatus }: Service): boolean =>
-  JobStatus === undefined && ServiceStatus?.DesiredTasks === 0 && (ServiceStatus.CompletedTasks ?? 0) > 0
+  JobStatus === undefined && ServiceStatus?.DesiredTasks === 0 && ServiceStatus.CompletedTasks > 0
 
 /** Shows the buttons that would change at least one of these services. */
 export function StopButtons({ services }: { readonly services: readonly Service[] }) {

@@ -52,7 +52,8 @@ test('moves and lost nodes use up no attempt', () => {
   const spec = { restart: { maxAttempts: 1 } }
   const moved = task('moved', TaskState.SHUTDOWN, { spec })
   const lost = task('lost', FAILED, { spec, status: { error: 'its node went down', cause: { code: 'node-down' } } })
-  const [crashed, crashedAgain] = [task('crashed', FAILED, { spec }), task('again', FAILED, { spec })]
+  const crashed = task('crashed', FAILED, { spec })
+  const crashedAgain = task('again', FAILED, { spec })
   const leaving = task('leaving', TaskState.RUNNING, { spec })
   assert.equal(shouldRestart(crashed, [moved, lost, crashed]), true)
   assert.equal(shouldRestart(leaving, [crashed, leaving]), true)
