@@ -2,6 +2,7 @@
  * Upgrades a running cluster from the previous build to this one, node by node, under load. It has a deployer with a
  * stack behind the HTTP ingress, a stack that follows git, a local and a replicated volume, and backups.
  */
+// Runs alone: a node keeps its tasks only if its daemon restarts within 30 s, which other clusters can prevent.
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
@@ -193,7 +194,10 @@ test(`a cluster of ${PREVIOUS_COMMIT} is upgraded node by node: no request fails
     await cluster.host('m3').docker('config', 'create', `after-${name}`, '/etc/hostname')
     for (const host of cluster.hosts) assert.equal(await askShop(host), 'shop', `the route on ${host.name}`)
     const logs = 'docker service logs --raw shop_site'
-    await eventually('the deployer to read logs', async () => (await users.run('ci', logs)) === 'open')
+    await eventually('the deployer to read logs', async () => {
+      assert.equal(await users.run('ci', logs), 'open')
+      return true
+    })
     assert.equal(await users.run('ci', "docker service ls --format '{{.Name}}'"), 'shop_site')
     await protectedVolume(m1, 'files')
     // Here the coordinator and the workers have different builds.
