@@ -81,7 +81,7 @@ scenario('a docker stop under restart: always outlasts a power cut, and then sen
   await statusSays(m1, /^stopped-after-reboot: Service shop_db is still stopped/m)
   await untilAlert('stopped-after-reboot')
   assert.doesNotMatch(JSON.stringify(await listProblems(m1)), /Service shop_agent/)
-  assert.match(await run('essaim stack export shop'), /restart: unless-stopped/)
+  assert.match(await run('essaim stack export shop'), /restart: "unless-stopped"/)
   assert.equal(await host.docker('ps', '--quiet', '--filter', 'name=shop_db'), '')
   await run('docker stop shop_db.1')
   await untilNoProblems()

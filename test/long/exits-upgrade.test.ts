@@ -78,7 +78,7 @@ after(async () => {
 })
 
 test('a service that has listened on a port is still restarted after an exit with 0', async () => {
-  await run('essaim compose exec -T server kill 1')
+  await run('essaim compose exec --detach server kill 1')
   await eventually('the restart', async () => (await countRuns('server'))[0] === 2)
 })
 
