@@ -918,8 +918,15 @@ export interface ServiceStop {
   readonly user: string;
   /** The version of the service's spec when it was stopped. */
   readonly specVersion: number;
-  /** Set by `compose down`. The next release replaces the tasks, or starts them again if it fails. */
-  readonly isDown?: boolean | undefined;
+  /** Set by `compose down`. The next release replaces the tasks. */
+  readonly isDown?:
+    | boolean
+    | undefined;
+  /**
+   * The number of a release that has changed other services, and ended before it gave this one its new version. The
+   * data may have been migrated, so `stack start` refuses the service. From feature level 12.
+   */
+  readonly missedRelease?: number | undefined;
 }
 
 export interface ServiceStop_Start {
@@ -1097,8 +1104,8 @@ export interface Service {
 export interface Service_Unverified {
   /** The version that the release has written. */
   readonly specVersion: number;
-  /** The spec that had worked before a replaced release. A failure of the next one rolls back to it. */
-  readonly fallback?: ServiceSpec | undefined;
+  /** The release was replaced while it updated a working service. So the next one still rolls back if it fails. */
+  readonly wasInterrupted: boolean;
 }
 
 export interface Service_Setup {
@@ -1420,11 +1427,11 @@ export interface ReleaseService {
   readonly isRecreated?:
     | boolean
     | undefined;
-  /** `ServiceStop.is_down` before the release. */
-  readonly wasDown?:
+  /** Before the release, it was down. From feature level 12, any stop of all its replicas counts. */
+  readonly wasStopped?:
     | boolean
     | undefined;
-  /** Before the release, it had `Service.unverified` without a fallback. From feature level 12. */
+  /** Before the release, it had `Service.unverified` without `was_interrupted`. From feature level 12. */
   readonly wasUnverified?:
     | boolean
     | undefined;
@@ -7891,6 +7898,7 @@ function createBaseServiceStop(): ServiceStop {
     user: "",
     specVersion: 0,
     isDown: undefined,
+    missedRelease: undefined,
   };
 }
 
@@ -7919,6 +7927,9 @@ export const ServiceStop = {
     }
     if (message.isDown !== undefined) {
       writer.uint32(3440).bool(message.isDown);
+    }
+    if (message.missedRelease !== undefined) {
+      writer.uint32(4080).int64(message.missedRelease);
     }
     return writer;
   },
@@ -7986,6 +7997,13 @@ export const ServiceStop = {
 
           message.isDown = reader.bool();
           continue;
+        case 510:
+          if (tag !== 4080) {
+            break;
+          }
+
+          message.missedRelease = safeInteger(reader.int64() as unknown as number);
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -8012,6 +8030,7 @@ export const ServiceStop = {
     message.user = object.user ?? "";
     message.specVersion = object.specVersion ?? 0;
     message.isDown = object.isDown ?? undefined;
+    message.missedRelease = object.missedRelease ?? undefined;
     return message;
   },
 };
@@ -9022,7 +9041,7 @@ export const Service = {
 };
 
 function createBaseService_Unverified(): Service_Unverified {
-  return { specVersion: 0, fallback: undefined };
+  return { specVersion: 0, wasInterrupted: false };
 }
 
 export const Service_Unverified = {
@@ -9030,8 +9049,8 @@ export const Service_Unverified = {
     if (message.specVersion !== 0) {
       writer.uint32(8).int64(message.specVersion);
     }
-    if (message.fallback !== undefined) {
-      ServiceSpec.encode(message.fallback, writer.uint32(18).fork()).ldelim();
+    if (message.wasInterrupted !== false) {
+      writer.uint32(24).bool(message.wasInterrupted);
     }
     return writer;
   },
@@ -9050,12 +9069,12 @@ export const Service_Unverified = {
 
           message.specVersion = safeInteger(reader.int64() as unknown as number);
           continue;
-        case 2:
-          if (tag !== 18) {
+        case 3:
+          if (tag !== 24) {
             break;
           }
 
-          message.fallback = ServiceSpec.decode(reader, reader.uint32());
+          message.wasInterrupted = reader.bool();
           continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
@@ -9072,9 +9091,7 @@ export const Service_Unverified = {
   fromPartial(object: DeepPartial<Service_Unverified>): Service_Unverified {
     const message = createBaseService_Unverified() as any;
     message.specVersion = object.specVersion ?? 0;
-    message.fallback = (object.fallback !== undefined && object.fallback !== null)
-      ? ServiceSpec.fromPartial(object.fallback)
-      : undefined;
+    message.wasInterrupted = object.wasInterrupted ?? false;
     return message;
   },
 };
@@ -11025,7 +11042,7 @@ function createBaseReleaseService(): ReleaseService {
     endsStop: undefined,
     followsRestart: undefined,
     isRecreated: undefined,
-    wasDown: undefined,
+    wasStopped: undefined,
     wasUnverified: undefined,
     upgradedVolumeId: undefined,
     lacksMemory: undefined,
@@ -11090,8 +11107,8 @@ export const ReleaseService = {
     if (message.isRecreated !== undefined) {
       writer.uint32(3440).bool(message.isRecreated);
     }
-    if (message.wasDown !== undefined) {
-      writer.uint32(3448).bool(message.wasDown);
+    if (message.wasStopped !== undefined) {
+      writer.uint32(3448).bool(message.wasStopped);
     }
     if (message.wasUnverified !== undefined) {
       writer.uint32(4080).bool(message.wasUnverified);
@@ -11251,7 +11268,7 @@ export const ReleaseService = {
             break;
           }
 
-          message.wasDown = reader.bool();
+          message.wasStopped = reader.bool();
           continue;
         case 510:
           if (tag !== 4080) {
@@ -11344,7 +11361,7 @@ export const ReleaseService = {
     message.endsStop = object.endsStop ?? undefined;
     message.followsRestart = object.followsRestart ?? undefined;
     message.isRecreated = object.isRecreated ?? undefined;
-    message.wasDown = object.wasDown ?? undefined;
+    message.wasStopped = object.wasStopped ?? undefined;
     message.wasUnverified = object.wasUnverified ?? undefined;
     message.upgradedVolumeId = object.upgradedVolumeId ?? undefined;
     message.lacksMemory = object.lacksMemory ?? undefined;

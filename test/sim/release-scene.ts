@@ -69,6 +69,8 @@ export interface ServiceSketch {
   readonly network?: string
   /** The full name of a network of another stack, which it also joins. */
   readonly guestOf?: string
+  /** Further names on its networks. */
+  readonly aliases?: readonly string[]
   readonly labels?: Readonly<Record<string, string>>
   readonly needs?: Readonly<Record<string, keyof typeof DependencyCondition>>
   /** Its `needs` have `restart: true`. */
@@ -137,7 +139,9 @@ function toSpec(stack: string, name: string, sketch: ServiceSketch): ServiceSpec
     annotations: { name: `${stack}_${name}`, labels: { [STACK_LABEL]: stack, ...route, ...sketch.labels } },
     task: {
       runtime: { $case: 'container', value: container },
-      networks: [`${stack}_${network}`, sketch.guestOf ?? []].flat().map((target) => ({ target, aliases: [name] })),
+      networks: [`${stack}_${network}`, sketch.guestOf ?? []]
+        .flat()
+        .map((target) => ({ target, aliases: [name, ...(sketch.aliases ?? [])] })),
       restart: sketch.lacksPolicy === true ? undefined : { condition, ...sketch.restart },
       placement: {
         constraints: sketch.constraint ? [sketch.constraint] : [],

@@ -38,9 +38,9 @@ export function updateConfigOf(service: Service): UpdateConfig {
   // Nobody watches an automatic image update, so a failure rolls it back instead of pausing it.
   const isAutomatic = service.specVersion !== 0 && service.imageUpdate?.specVersion === service.specVersion
   if (isAutomatic) return { ...config, failureAction: FailureAction.ROLLBACK }
-  // A pause or a rollback would start the earlier version after `down`, although the data may have been migrated.
+  // A pause or a rollback would start the earlier version after a stop, although the data may have been migrated.
   const { unverified } = service
-  const hasNoWayBack = unverified?.specVersion === service.specVersion && unverified.fallback === undefined
+  const hasNoWayBack = unverified?.specVersion === service.specVersion && !unverified.wasInterrupted
   return hasNoWayBack ? { ...config, failureAction: FailureAction.CONTINUE } : config
 }
 

@@ -115,7 +115,7 @@ export class Run {
     return this.entryOf(name).before === undefined
   }
 
-  /** Returns true if the service is new, or was down or unverified before the release. */
+  /** Returns true if the service is new, or was stopped or unverified before the release. */
   lacksWorkingVersion(name: string): boolean {
     return this.creates(name) || lackedWorkingVersion(this.entryOf(name))
   }

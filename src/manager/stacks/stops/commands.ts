@@ -38,7 +38,10 @@ export interface StackCommand {
 
 type StartCommand = Pick<StackCommand, 'user' | 'names' | 'dependencies'>
 
-/** @throws failed-precondition `job-not-startable` and `anonymous-data`; the errors of `findNamedServices` */
+/**
+ * @throws failed-precondition `job-not-startable`, `anonymous-data` and `missed-release`; the errors of
+ *   `findNamedServices`
+ */
 export function planCommand(
   view: ReadView,
   action: StackAction,
@@ -74,6 +77,7 @@ export function planCommand(
   const unrepeated = candidates.filter(lacksConsent).map(nameOf).sort()
   if (action !== 'start') for (const service of services) requireLastingData(view, service)
   if (action !== 'stop') for (const service of services) authorizeServiceStart(view, service)
+  if (action !== 'stop') for (const service of services) refuseOldCode(stack, service)
   const order = { id, timeoutSeconds, isRestart: action === 'restart' }
   return { action, isDown, order, user, names: services.map(nameOf).sort(), dependencies, unrepeated }
 }
@@ -90,6 +94,18 @@ function requireLastingData(view: ReadView, service: Service): void {
   const loss = `stopping ${nameOf(service)} would delete its files in ${paths.join(' and ')}, which no named volume holds`
   const advice = 'deploy the stack once with "essaim stack deploy", which keeps them, or name only the other services'
   throw failedPrecondition('anonymous-data', `${loss}; ${advice}`)
+}
+
+/**
+ * Compose creates all new containers before it starts one, so its `start` after a failed `up` never runs the old code.
+ * @throws failed-precondition `missed-release`
+ */
+function refuseOldCode(stack: string, service: Service): void {
+  const number = service.stop?.missedRelease
+  if (number === undefined) return
+  const danger = `${nameOf(service)} still has its version from before release ${number}, which may have migrated its data`
+  const advice = `deploy again, or run "essaim stack rollback ${stack}" if that version still fits the data`
+  throw failedPrecondition('missed-release', `${danger}; ${advice}`)
 }
 
 /** Records the command in one of its services. */
@@ -116,6 +132,7 @@ function planStop(command: StackCommand, service: Service): ServiceStop {
     user,
     isWhole: true,
     isDown: command.isDown || service.stop?.isDown,
+    missedRelease: service.stop?.missedRelease,
     slots: [],
     specVersion: service.specVersion,
     stopsAfter: names.filter(isDependent),

@@ -1,22 +1,36 @@
-/** Takes from a spec the ports and routes that other services need back. Pure. */
+/** Takes from a spec the ports, routes and names that other services need back. Pure. */
 import type { ServiceSpec } from '../../../../../proto/gen/objects.ts'
 import { nameOf } from '../../../../shared/access/index.ts'
 import { hostOf, parseRoutes, routeLabels, type Labels } from '../../../../shared/http-routes/index.ts'
 import { containerOf } from '../../../service-state.ts'
 import { sharesPort, withContainer } from './specs.ts'
 
-/**
- * Returns the spec without the ports of `owners`, and without its routes if these compete with theirs. It keeps all
- * other ports, because a change of the ports replaces the tasks.
- */
+/** Returns the spec without the ports and names of `owners`, and without its routes if these compete with theirs. */
 export function withoutClaimsOf(spec: ServiceSpec, owners: readonly ServiceSpec[]): ServiceSpec {
   const { endpoint } = spec
   const ports = (endpoint?.ports ?? []).filter(
     (port) =>
       !owners.some((owner) => sharesPort(owner, { ...spec, endpoint: endpoint && { ...endpoint, ports: [port] } })),
   )
-  const reduced = { ...spec, endpoint: endpoint && { ...endpoint, ports } }
+  const reduced = { ...withoutNamesOf(spec, owners), endpoint: endpoint && { ...endpoint, ports } }
   return owners.some((owner) => competeForRequests(spec, owner)) ? withoutRoutes(reduced) : reduced
+}
+
+function withoutNamesOf(spec: ServiceSpec, owners: readonly ServiceSpec[]): ServiceSpec {
+  if (spec.task === undefined) return spec
+  const networks = spec.task.networks.map((network) => {
+    const taken = new Set(owners.flatMap((owner) => listNames(owner, network.target)))
+    return { ...network, aliases: network.aliases.filter((alias) => !taken.has(alias.toLowerCase())) }
+  })
+  return { ...spec, task: { ...spec.task, networks } }
+}
+
+/** Returns the DNS names of a service on one network, in lower case. */
+function listNames(spec: ServiceSpec, networkId: string): readonly string[] {
+  const network = spec.task?.networks.find(({ target }) => target === networkId)
+  if (network === undefined) return []
+  const names = [nameOf({ spec }), containerOf(spec)?.hostname ?? '', ...network.aliases]
+  return names.map((name) => name.toLowerCase())
 }
 
 const hasServiceRoutes = ({ annotations }: ServiceSpec): boolean =>

@@ -1,10 +1,12 @@
 /** Writes the services of a release. The plan does this on a draft of the store, and the loop on the store itself. */
 import {
+  PublishMode,
   Service,
   UpdateOrder,
   UpdateState,
   type ReleaseService,
   type ServiceSpec,
+  type Task,
 } from '../../../../../proto/gen/objects.ts'
 import {
   authorizeServiceStart,
@@ -26,10 +28,12 @@ import { validateServiceSpec } from '../../../control/validate/service.ts'
 import { containerOf, withComposeKeys } from '../../../service-state.ts'
 import { removeService, type SpecChange } from '../../../service-versions.ts'
 import type { ReadView, WriteView } from '../../../store/index.ts'
+import { isTaskDirty } from '../../../task-rules/dirty.ts'
 import { afterRollback, hasFinished } from '../../../task-rules/ended.ts'
 import { staysFinished, withFileRules } from '../../../task-rules/exit-marks.ts'
 import { isSameTask } from '../../../task-rules/same-spec.ts'
 import { findChosenCondition } from '../../../task-rules/servers.ts'
+import { shouldRun } from '../../../task-rules/task-life.ts'
 import { mayStartFirst } from '../../../task-rules/start-first.ts'
 import { withPermissionToLeave } from '../../../volumes/index.ts'
 import { listServices } from '../../../stack-index.ts'
@@ -207,7 +211,6 @@ export function restoreService(writer: Writer, entry: ReleaseService, earlier: S
     // As after an automatic rollback, `service rollback` must not bring the failed version back.
     previousSpec: undefined,
     previousSpecVersion: 0,
-    unverified: undefined,
     ...toEarlierTraits(entry),
     startFirstVersion: startsFirst ? specVersion : undefined,
     jobStatus: stopped(spec, runsOnce(spec) ? current.jobStatus : jobStatus),
@@ -223,13 +226,31 @@ export function keepFinished(view: WriteView, id: string, { hadFinished }: Relea
 }
 
 /**
- * Gives a service that stays after a failed release a spec with fewer ports or routes.
+ * Gives a service that stays after a failed release a spec with fewer ports, routes or aliases.
+ *
+ * Its tasks may be importing data, so they get the new spec without a restart. That works because nodes take aliases
+ * and mesh ports from the service. Only host ports and the labels of a container need a new task.
  * @throws the errors of `changeService`
  */
 export function reduceService({ view, nowMs, number }: Writer, service: Service, spec: ServiceSpec): void {
-  const cause = `made to give back its ports and routes, because release ${number} did not succeed`
+  const cause = `made to give back its ports, routes and names, because release ${number} did not succeed`
   changeService(view, service, toUpdate(spec), { cause, atMs: nowMs })
+  if (countHostPorts(spec) !== countHostPorts(service.spec)) return
+  const isCurrent = (task: Task): boolean => shouldRun(task) && !isTaskDirty(service, task, undefined)
+  const tasks = [...view.tasks({ serviceId: service.id })].filter(isCurrent)
+  for (const task of tasks.slice(0, MAX_KEPT_TASKS))
+    view.update('task', {
+      ...task,
+      spec: task.spec && { ...task.spec, networks: spec.task?.networks ?? [] },
+      endpoint: task.endpoint && { ...task.endpoint, spec: spec.endpoint },
+    })
 }
+
+/** Keeps a transaction below the store's limit. The orchestrator replaces further tasks. */
+const MAX_KEPT_TASKS = 100
+
+const countHostPorts = (spec: ServiceSpec | undefined): number =>
+  spec?.endpoint?.ports.filter(({ mode }) => mode === PublishMode.HOST).length ?? 0
 
 /** Returns what a rollback must restore beside the spec. */
 export const readTraits = (

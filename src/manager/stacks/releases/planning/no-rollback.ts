@@ -9,14 +9,14 @@ import { lackedWorkingVersion, readEarlierState, tracksUnverified } from '../mod
 import type { Draft } from './draft.ts'
 
 /**
- * Returns true for a first release, for one after `down`, and for their repetitions until one completes.
+ * Returns true for a first release, for one after `down` or `stop`, and for their repetitions until one completes.
  * Call this before any service is written to the draft.
  */
 export function skipsRollback(draft: Draft, { services, prune }: DesiredStack): boolean {
   const { view, stack } = draft.writer
   // A rollback with data that fails must restore the code that fits the data.
   if (!tracksUnverified(view) || draft.restored.length > 0) return false
-  const lacksWorkingVersion = (service: Service): boolean => lackedWorkingVersion(readEarlierState(service))
+  const lacksWorkingVersion = (service: Service): boolean => lackedWorkingVersion(readEarlierState(view, service))
   const existing = listServices(view, stack)
   if (existing.every(lacksWorkingVersion)) return true
 
@@ -27,7 +27,7 @@ export function skipsRollback(draft: Draft, { services, prune }: DesiredStack): 
   return others.length < included.length && others.every((service) => hasNothingToStop(view, service))
 }
 
-/** `down` does not mark jobs, or services that have ended by themselves. */
+/** A stop does not mark jobs, or services that have ended by themselves. */
 function hasNothingToStop(view: ReadView, { id, jobStatus }: Service): boolean {
   const tasks = [...view.tasks({ serviceId: id })]
   return jobStatus !== undefined || (tasks.length > 0 && tasks.every(isDead))

@@ -158,7 +158,7 @@ function toFinalSteps(written: readonly Outcome[], order: ServiceOrder, hadRoute
 /** Returns the entry of a service that the file no longer has. */
 function toDroppedEntry(view: ReadView, service: Service, isPruned: boolean): ReleaseService {
   const specs = isPruned
-    ? { before: service.spec, ...readEarlierState(service) }
+    ? { before: service.spec, ...readEarlierState(view, service) }
     : { spec: service.spec, isLeftover: true }
   return ReleaseService.create({ name: nameOf(service), hasOrder: true, ...readTraits(view, service), ...specs })
 }
@@ -272,14 +272,16 @@ function toOutcome(draft: Draft, entry: DesiredService, current: Service | undef
   // A finished service runs again as a job does, which is no edit of the stack.
   const Action = onlyStarts && entry.hadFinished === true ? 'run' : about.Action
   const isShown = Kind === 'job' || starts || (!isSame && Fields.length > 0)
-  const change = isShown ? { ...about, Action, Effect: Effect + describeReason(draft, entry), Fields } : undefined
+  const change = isShown
+    ? { ...about, Action, Effect: Effect + describeReason(draft, entry, current), Fields }
+    : undefined
   return { entry, current, differs: !isSame || hasNewLogin || starts, onlyStarts, ...impact, change }
 }
 
 /** Says why tasks are replaced, if that does not follow from the changed fields. */
-function describeReason(draft: Draft, { spec, wasDown, isRecreated, followsRestart }: ReleaseService): string {
+function describeReason(draft: Draft, { spec, isRecreated, followsRestart }: ReleaseService, current: Service): string {
   const { view, stack } = draft.writer
-  if (wasDown === true) return ', because it was down'
+  if (current.stop?.isDown === true) return ', because it was down'
   if (isRecreated === true)
     return hasDisplacedSeeds(view, stack, spec)
       ? ', because "compose run" has changed its files'

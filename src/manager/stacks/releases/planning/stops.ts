@@ -10,7 +10,7 @@ import { readEarlierState } from '../model/unverified.ts'
 import type { Draft } from './draft.ts'
 
 /**
- * Sets `endsStop`, `startsEnded`, `wasDown`, `wasUnverified`, `isRecreated` and `followsRestart`. In a rollback, the
+ * Sets `endsStop`, `startsEnded`, `wasStopped`, `wasUnverified`, `isRecreated` and `followsRestart`. In a rollback, the
  * entry still has the values of the earlier release.
  * @param replaced the services whose tasks the release replaces. It must be complete for this service's dependencies
  */
@@ -40,7 +40,7 @@ export function planStart<Entry extends ReleaseService>(
     ...entry,
     endsStop: endsStop || undefined,
     startsEnded: (current && mayStartEnded(draft, entry.name, current)) || undefined,
-    ...readEarlierState(current),
+    ...readEarlierState(view, current),
     isRecreated: isRecreated || undefined,
     followsRestart: followsRestart || undefined,
   }

@@ -39,9 +39,8 @@ import { CONTINUE, WROTE, type ReleaseVerdict } from '../step-result.ts'
 import { noteSkippableCheck } from '../verifying/traffic.ts'
 import { compareFiles, listProofs } from '../verifying/unchanged-files.ts'
 import { restoreService, stopJob } from '../model/writes.ts'
-import { findFallback } from '../model/unverified.ts'
 import { findReducedSpec, giveBack, hasFreedPorts, markOneVerified, settleOne, stays } from './staying.ts'
-import { noteSkippedRollback, noteStayingServices } from './staying.ts'
+import { holdOneBack, noteSkippedRollback, noteStayingServices } from './staying.ts'
 import { endCopies } from './copies.ts'
 import { convertUnchangedService } from './unchanged-services.ts'
 import { discardFailedPulls } from '../model/tags.ts'
@@ -198,7 +197,7 @@ function mayHaveStarted(run: Run, { serviceId, startedAtMs }: ReleaseStep): bool
 
 /** Executes the steps of a rollback. Like `advance`, each call changes at most one service. */
 export function revert(run: Run): void {
-  if (settleOne(run)) return
+  if (settleOne(run) || holdOneBack(run)) return
   const isLate = run.nowMs >= run.release.deadlineMs
   for (const step of run.release.steps.filter((each) => each.kind === StepKind.REVERT && !hasEnded(each))) {
     if (step.state !== StepState.PENDING) follow(run, step, isLate)
@@ -301,10 +300,8 @@ function restore(run: Run, step: ReleaseStep, service: Service | undefined, isLa
   if (entry.before === undefined || (service === undefined && !isLate && run.release.steps.some(hasSuccessor)))
     return CONTINUE
   try {
-    const fallback = findFallback(service)
-    const spec = withManualScaling(fallback ?? entry.before, entry.spec, service?.spec)
+    const spec = withManualScaling(entry.before, entry.spec, service?.spec)
     const restored = restoreService(run.writer, entry, spec)
-    if (fallback !== undefined) run.recordRestoredSpec(step.name, fallback)
     run.start(step, restored.id)
     if (discardFailedPulls(run.view, run.release.stack, { failed: entry.spec, restored: spec }))
       run.note('the rollback has discarded the pulled images; pull again before you retry the upgrade')
@@ -324,8 +321,8 @@ function restore(run: Run, step: ReleaseStep, service: Service | undefined, isLa
 /** Ends a revert step when its service runs the earlier version again, or has no tasks left. */
 function follow(run: Run, step: ReleaseStep, isLate: boolean): void {
   const service = run.view.get('service', step.serviceId)
-  // Only a service that stays still has this mark. Its tasks may be failing, so only its ports are worth a wait.
-  if (service?.unverified !== undefined) {
+  // The tasks of a service that stays may be failing, so only its ports are worth a wait.
+  if (service !== undefined && stays(run, step.name)) {
     if (isLate || hasFreedPorts(service)) run.end(step, StepState.SKIPPED)
     return
   }

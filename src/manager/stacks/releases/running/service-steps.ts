@@ -29,7 +29,7 @@ import { isSameTask } from '../../../task-rules/same-spec.ts'
 import type { Run } from '../run.ts'
 import { type StepResult, CONTINUE, failed, WROTE } from '../step-result.ts'
 import { noteFewRequests, noteUnseenResponses, awaitsEvidence, verifyTraffic } from '../verifying/traffic.ts'
-import { findFallback, markUnverified } from '../model/unverified.ts'
+import { markUnverified } from '../model/unverified.ts'
 import { awaitUpgrade, commitUpgrade } from './upgrades.ts'
 import { amend, awaitNode, awaitPorts, chooseForceUpdate, deployService } from '../model/writes.ts'
 import { dropService, keepFinished, stopJob } from '../model/writes.ts'
@@ -181,11 +181,9 @@ function write(run: Run, step: ReleaseStep): StepResult {
 
   const forceUpdate = chooseForceUpdate(run.serviceOf(step.name), entry)
   const task = spec.task && { ...spec.task, forceUpdate }
-  const fallback = findFallback(run.serviceOf(step.name))
   return attempt(step, () => {
     const { service } = deployService(run.writer, { ...entry, spec: { ...spec, task } })
     if (run.release.skipsRollback === true || run.lacksWorkingVersion(step.name)) markUnverified(run.view, service.id)
-    else if (fallback !== undefined) markUnverified(run.view, service.id, fallback)
     commitUpgrade(run, step)
     if (step.watched) awaitPorts(run.view, service)
     if (run.release.origin === ReleaseOrigin.ROLLBACK) keepFinished(run.view, service.id, entry)

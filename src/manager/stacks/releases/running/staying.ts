@@ -8,11 +8,10 @@ import { findReleaseCause } from '../../../../shared/causes/releases.ts'
 import { findServiceDatabase } from '../../../../shared/service-spec/databases.ts'
 import { isSameService } from '../../../task-rules/same-spec.ts'
 import { withoutClaimsOf } from '../model/claims.ts'
-import { isOtherServer } from '../model/databases.ts'
-import { hasChanged, isPreparatory, isWrite } from '../model/records.ts'
+import { hasChanged, isPreparatory, isSameVersion, isWrite } from '../model/records.ts'
 import { runsOnce, sharesData } from '../model/specs.ts'
 import { isDatabase, listMainMounts } from '../model/stack-data.ts'
-import { findFallback, lackedWorkingVersion, markUnverified } from '../model/unverified.ts'
+import { lackedWorkingVersion, markUnverified, tracksUnverified } from '../model/unverified.ts'
 import { amend, reduceService, stopJob } from '../model/writes.ts'
 import type { Run } from '../run.ts'
 
@@ -23,10 +22,7 @@ export function stays(run: Run, name: string): boolean {
   if (run.release.restored.length > 0) return false
   if (lackedWorkingVersion(entry)) return true
   if (runsOnce(entry.spec)) return false
-  if (run.creates(name)) return hasData(run, entry) && !holdsDataOfOthers(run, entry)
-  // A replaced release has given the database another server, which may have opened the files.
-  const fallback = findFallback(run.serviceOf(name))
-  return fallback !== undefined && isOtherServer(entry.spec, fallback, entry.wasDatabase)
+  return run.creates(name) && hasData(run, entry) && !holdsDataOfOthers(run, entry)
 }
 
 const hasData = ({ view }: Run, entry: ReleaseService): boolean =>
@@ -58,7 +54,7 @@ export function giveBack(run: Run, service: Service, name: string, reduced: Serv
   reduceService(run.writer, service, reduced)
   markUnverified(run.view, service.id)
   run.recordRestoredSpec(name, reduced)
-  run.note(`${name} has given back the ports and routes that it had taken from other services`)
+  run.note(`${name} has given back the ports, routes and names that it had taken from other services`)
 }
 
 /** Returns true once the allocator has freed the ports that the service's spec no longer has. */
@@ -76,7 +72,9 @@ export function noteSkippedRollback(run: Run): void {
   if (steps.some(hasChanged))
     run.note('nothing was removed or rolled back; the next deployment verifies all services again')
   const unreached = steps.filter((step) => step.kind === StepKind.UPDATE && !hasChanged(step)).map(({ name }) => name)
-  const unstarted = unreached.filter((name) => run.serviceOf(name) === undefined || run.entryOf(name).wasDown === true)
+  const unstarted = unreached.filter(
+    (name) => run.serviceOf(name) === undefined || run.entryOf(name).wasStopped === true,
+  )
   if (unstarted.length > 0 && (steps.some(hasChanged) || unstarted.some((name) => !run.creates(name))))
     run.note(`these services have not been started: ${unstarted.join(', ')}`)
 }
@@ -96,7 +94,26 @@ export function settleOne(run: Run): boolean {
     if ((isCancelled || step.state === StepState.FAILED) && stopJob(view, service)) return true
     // Only the services of a replaced release lack the mark, because they had a working version when they were written.
     if (release.skipsRollback !== true || service.unverified !== undefined || service.jobStatus !== undefined) continue
-    markUnverified(view, service.id, run.entryOf(step.name).before)
+    markUnverified(view, service.id, { wasInterrupted: true })
+    return true
+  }
+  return false
+}
+
+/**
+ * Marks one stopped service that has missed its new version, while other steps may have migrated its data. Returns
+ * false if none is left.
+ */
+export function holdOneBack(run: Run): boolean {
+  const { view, release } = run
+  // A rollback with data that fails leaves code and data that match.
+  if (!tracksUnverified(view) || !release.steps.some(hasChanged) || release.restored.length > 0) return false
+  for (const { name } of release.steps.filter((step) => step.kind === StepKind.UPDATE && !hasChanged(step))) {
+    const { spec, wasStopped } = run.entryOf(name)
+    const service = run.serviceOf(name)
+    if (service?.stop === undefined || service.stop.missedRelease === release.number) continue
+    if (wasStopped !== true || isSameVersion(spec, service.spec)) continue
+    view.update('service', { ...service, stop: { ...service.stop, missedRelease: release.number } })
     return true
   }
   return false

@@ -99,3 +99,30 @@ test('a service that was down and has been pruned does not return', async () => 
   await scene.deploy(toUp({ prune: true, services: { web: {}, console: { port: 81, ...CRASHES } } }))
   assert.deepEqual(scene.listRunning(), ['shop_web app:1'])
 })
+
+const WHOLE_STACK = StackActionRequest.create({ stack: 'shop' })
+
+test('a failure after a plain stop does not start the earlier code either', async () => {
+  const scene = await withShop()
+  await scene.ask(ControlService.stopStack, WHOLE_STACK)
+  await scene.run(5_000)
+  const oldStarts = startsOf(scene, 'app:1').length
+  assert.equal((await scene.deploy(toUp(shop('app:2', { web: CRASHES })))).State, 'failed')
+  await scene.run(120_000)
+  assert.equal(startsOf(scene, 'app:1').length, oldStarts)
+})
+
+test('start and restart refuse a service that a failed release has not reached, until a rollback', async () => {
+  const scene = await withShop()
+  await down(scene)
+  await scene.deploy(toUp(shop('app:2', { migrate: CRASHES })))
+  await assert.rejects(scene.ask(ControlService.startStack, WHOLE_STACK), { code: 'missed-release' })
+  await down(scene)
+  await assert.rejects(scene.ask(ControlService.restartStack, WHOLE_STACK), { code: 'missed-release' })
+  await scene.ask(ControlService.startStack, { ...WHOLE_STACK, services: ['db'] })
+
+  await scene.deploy({ ...toRollback(0), confirmed: [START_STOPPED] })
+  await scene.ask(ControlService.restartStack, WHOLE_STACK)
+  await scene.run(30_000)
+  assert.deepEqual(scene.listRunning(), OLD)
+})

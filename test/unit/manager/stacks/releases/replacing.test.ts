@@ -9,8 +9,8 @@ import { OLD, shop, startsOf, withShop } from './shop.ts'
 /** The release watches this service for ten minutes. */
 const SLOW: ServiceSketch = { update: { monitorNs: 600e9 } }
 
-async function beginSlowRelease(scene: ReleaseScene, db: ServiceSketch = {}): Promise<Release> {
-  const begun = await scene.begin(shop('app:2', { worker: SLOW, db }))
+async function beginSlowRelease(scene: ReleaseScene): Promise<Release> {
+  const begun = await scene.begin(shop('app:2', { worker: SLOW }))
   await scene.run(30_000)
   return begun
 }
@@ -32,20 +32,17 @@ test('a replaced release leaves its tasks, and the next one verifies them withou
   assert.equal(scene.starts.length, startCount)
 })
 
-test('if the next release fails, it rolls back to the version from before the replaced one', async () => {
+test('if the next release fails, it rolls back to what the replaced one has left, which stays unverified', async () => {
   const scene = await withShop()
   await scene.end(await scene.replace(await beginSlowRelease(scene)))
+  const left = scene.listRunning()
   const failed = await scene.deploy(shop('app:3', { worker: { exits: 1 } }))
-  assert.deepEqual([failed.State, scene.listRunning()], ['failed', OLD])
-  assert.equal((await scene.history())[0]?.Number, failed.Number)
-})
+  assert.deepEqual([failed.State, scene.listRunning()], ['failed', left])
+  const { Changes } = await scene.plan(shop('app:2'))
+  assert.equal(Changes.find(({ Name }) => Name === 'shop_worker')?.Effect, 'verifies its tasks again')
 
-test('that rollback leaves a database to which the replaced release has given a newer server', async () => {
-  const scene = await withShop()
-  const db = { image: 'postgres:16.1' }
-  await scene.end(await scene.replace(await beginSlowRelease(scene, db)))
-  await scene.deploy(shop('app:3', { db, worker: { exits: 1 } }))
-  assert.deepEqual(scene.listRunning(), OLD.with(0, 'shop_db postgres:16.1'))
+  assert.equal((await scene.deploy(toRollback(0))).RollbackTo, 1)
+  assert.deepEqual(scene.listRunning(), OLD)
 })
 
 test('a rollback after a replaced release returns to the version before it', async () => {

@@ -124,3 +124,22 @@ test('a renamed service makes room for its predecessor, which needs the files', 
   await scene.deploy({ prune: true, services: { www: { directory: '/srv/web', exits: 1 } } })
   assert.deepEqual([scene.names('service'), scene.listRunning()], [['shop_web'], ['shop_web app:1']])
 })
+
+test('a new database gives back the alias and the port of the old one, and continues its import', async () => {
+  const scene = await ReleaseScene.start()
+  const claims = { aliases: ['store'], port: 7000 }
+  const old = { directory: '/srv/old' }
+  await scene.deploy({ services: { old: { ...old, ...claims }, web: {} } })
+  const fresh = { directory: '/srv/fresh', ...claims, aliases: ['Store', 'shop_old', 'own'] }
+  const web = { image: 'app:2', exits: 1, needs: { fresh: 'STARTED' } } as const
+  assert.equal((await scene.deploy({ services: { old, fresh, web } })).State, 'failed')
+  await scene.run(30_000)
+
+  const listClaims = (name: string) => {
+    const { spec, endpoint } = scene.service(name)!
+    return [spec?.task?.networks[0]?.aliases, endpoint?.ports.map(({ publishedPort }) => publishedPort)]
+  }
+  assert.deepEqual(listClaims('shop_old'), [['old', 'store'], [7000]])
+  assert.deepEqual(listClaims('shop_fresh'), [['fresh', 'own'], []])
+  assert.equal(countStarts(scene, 'shop_fresh'), 1)
+})
