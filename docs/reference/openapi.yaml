@@ -6286,6 +6286,11 @@ components:
           items:
             type: string
           description: The names that are part of an `image`.
+        Inactive:
+          description: The services whose profiles are inactive. Those that are deployed keep their recorded variables.
+          type: array
+          items:
+            type: string
         Fixed:
           type: array
           items:
@@ -7288,7 +7293,7 @@ components:
           description: That of the newest complete release that has one.
           type: string
         Project:
-          description: That of the newest complete release that came from a client's directory.
+          description: That of the newest complete or running release that came from a client's directory.
           $ref: "#/components/schemas/ProjectTraits"
       required:
         - Specs

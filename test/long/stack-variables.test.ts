@@ -118,6 +118,20 @@ test('a stack that begins to follow its repository keeps the values of its untra
   assert.match(await run('docker service inspect kept_web'), /^(?=.*"Hostname": "two")(?=.*"KEY=live")(?!.*KEY=dev)/s)
 })
 
+test('a client without .env gets the values and the profiles of a failed first release', async () => {
+  const tool = { image: 'base:1', command: 'sleep 999', init: true, profiles: ['tools'], environment: ['KEY'] }
+  const migrate = { image: 'base:1', command: 'sh -c "exit $STATUS"', restart: 'no', depends_on: ['tool'] }
+  const web = { image: 'base:1', scale: 0, depends_on: { migrate: { condition: 'service_completed_successfully' } } }
+  await run('mkdir left')
+  scene.users.write('left/compose.yaml', JSON.stringify({ services: { tool, migrate, web } }))
+  scene.users.write('left/.env', 'KEY=live\nCOMPOSE_PROFILES=tools')
+  assert.match(await run('cd left; ! STATUS=1 essaim compose up -d'), /nothing was removed or rolled back/)
+  await run('cd left; rm .env; STATUS=0 essaim compose up -d')
+  assert.equal(await scene.host.docker('exec', 'left_tool.1', 'sh', '-c', 'echo $KEY'), 'live')
+  await run('cd left; essaim compose stop')
+  assert.equal(await run('docker ps -q --filter name=left_tool'), '')
+})
+
 test('neither a variable nor a commit sends a route to a closed port without consent', async () => {
   const toCompose = (port: string) => ({
     'compose.yaml': siteCompose('port.test').replace('port: 80', `port: ${port}`),

@@ -88,9 +88,11 @@ export async function readSpecs(
       readReply<ReleaseContent>(control.getReleaseContent({ ...selector, number }, signal)),
     ),
   )
-  const { VariableUsage, KeptEnvFiles } = contents[kept.findIndex(({ State }) => State === 'complete')] ?? {}
+  // The leader gives `KeptEnvFiles` only to the release that runs, which may have failed.
+  const effective = contents.filter((content, index) => kept[index]?.State === 'complete' || content.KeptEnvFiles)
+  const { VariableUsage, KeptEnvFiles } = effective[0] ?? {}
   const { Commit } = kept.find((each) => each.State === 'complete' && each.Commit !== undefined) ?? {}
-  const { Project } = contents.find((content, index) => kept[index]?.State === 'complete' && content.Project) ?? {}
+  const { Project } = effective.find((content) => content.Project) ?? {}
   const names = [...new Set(volumes.flatMap(({ volume }) => (volume?.removing === false ? volume.name : [])))]
   const completed = contents
     .filter((_content, index) => kept[index]?.State === 'complete')

@@ -42,9 +42,10 @@ const addsNoService = ([section, , key]: Path): boolean => section !== 'include'
  */
 export async function listInactiveKeys(cli: Cli, source: ProjectSource, stack: string): Promise<readonly string[]> {
   if (!hasComposeFile(source)) return []
-  const { Variables: stackVariables } = await readStackVariables(cli, stack)
+  const { loading } = await readLoadOptions(cli, source, stack)
   const keepsTemplate = (path: Path): boolean => addsNoService(path) && path[2] !== 'profiles'
-  const merged = mergeComposeFiles(source.paths, { ...source, stack, stackVariables, keepsTemplate })
+  // Nothing from these files is sent, so the limits of a delegated stack must not prevent a stop.
+  const merged = mergeComposeFiles(source.paths, { ...loading, delegation: undefined, keepsTemplate })
   return Object.entries(tree(merged.tree['services']))
     .filter(([, service]) => !isEnabled({ profiles: parseList(tree(service)['profiles']) }, merged.environment))
     .map(([key]) => key)
@@ -59,11 +60,16 @@ export async function loadForStack(
   source: ProjectSource,
   stack: string,
 ): Promise<{ readonly file: ComposeFile; readonly specs: StackSpecs }> {
+  const { loading, specs } = await readLoadOptions(cli, source, stack)
+  return { file: loadComposeFiles(source.paths, loading), specs }
+}
+
+async function readLoadOptions(cli: Cli, source: ProjectSource, stack: string) {
   const [specs, { Variables: stackVariables, Delegated }] = await Promise.all([
     cli.client().call('GET /stacks/{name}', { params: stackParams(stack) }),
     readStackVariables(cli, stack),
   ])
   const delegation = Delegated === true ? toDelegation(specs.Specs) : undefined
   const loading = { ...source, stack, stackVariables, keptEnvFiles: specs.KeptEnvFiles, delegation }
-  return { file: loadComposeFiles(source.paths, loading), specs }
+  return { loading, specs }
 }

@@ -5,12 +5,12 @@
 import type { ReleaseFile, ReleaseRequest, ReleaseService } from '../api-types/releases.ts'
 import type { ServiceSpec } from '../api-types/swarm.ts'
 import { notFound } from '../base/errors.ts'
+import { toClusterName } from './cluster-name.ts'
 import type { ComposeFile } from './load.ts'
 import { withoutDots } from './names.ts'
 import { isEnabled, selectEnabled } from './profiles.ts'
 import { withContexts, type ProjectRelease } from './release.ts'
 import type { ComposeService } from './schema.ts'
-import { PATCH_KEY } from './spec-patch.ts'
 import { containerOf } from './specs.ts'
 
 export interface ServiceSelection {
@@ -25,12 +25,6 @@ export function requireService({ project }: ComposeFile, name: string): ComposeS
   if (service !== undefined) return service
   const known = [...project.services.keys()].sort().join(', ')
   throw notFound('service-not-found', `no such service: ${name}; the project has ${known}`)
-}
-
-/** Returns the name in the cluster for a service of the file. An exported file may set its own. */
-export function toClusterName({ project }: ComposeFile, stack: string, name: string): string {
-  const key = withoutDots(name)
-  return String(project.services.get(key)?.[PATCH_KEY]?.['Name'] ?? `${stack}_${key}`)
 }
 
 /** Returns the keys of these services, and of all that they need directly or indirectly. */

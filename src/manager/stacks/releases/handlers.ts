@@ -34,7 +34,8 @@ import { isPreparatory, MAX_CONTENT_BYTES, sizeOf } from './model/records.ts'
 import { MAX_NOTES, Run, RunMemory } from './run.ts'
 import { replicasOf } from './model/specs.ts'
 import { describePendingSettings } from './planning/variables/settings.ts'
-import { findRunningContent, readRecord, toKeptEnvFiles } from './model/variable-record.ts'
+import { describeKeptValues } from './model/kept-values.ts'
+import { findRunningContent, readRecord } from './model/variable-record.ts'
 import { actorOf } from './model/writes.ts'
 import { discardPulls, recordVersions } from './model/tags.ts'
 
@@ -114,10 +115,11 @@ export function releaseHandlers(parts: ReleaseHandlerParts) {
       return store.view((view) => {
         const release = findOwnRelease(view, selector, call)
         const content = contentOf(view, release)
-        const running = content.id === findRunningContent(view, release.stack).id ? readRecord(content) : undefined
+        const running = findRunningContent(view, release.stack)
+        const record = content.id === running.id ? readRecord(running) : undefined
         return reply({
           ...toContentJson(content),
-          KeptEnvFiles: running && toKeptEnvFiles(running),
+          ...(record && describeKeptValues(record)),
           NeedsWholeContext: listContextNeeds(view, release.id),
         })
       })

@@ -62,7 +62,7 @@ export const StackSpecs = z.object({
   KeptEnvFiles: z.optional(KeptEnvFiles),
   /** That of the newest complete release that has one. */
   Commit: z.optional(TEXT),
-  /** That of the newest complete release that came from a client's directory. */
+  /** That of the newest complete or running release that came from a client's directory. */
   Project: z.optional(ProjectTraits),
 })
 export type StackSpecs = Infer<typeof StackSpecs>

@@ -126,6 +126,8 @@ export const ReleaseVariables = z.object({
   Settings: z.optional(RecordedSettings),
   /** The names that are part of an `image`. */
   InImages: TEXTS,
+  /** The services whose profiles are inactive. Those that are deployed keep their recorded variables. */
+  Inactive: z.optional(TEXTS),
   /** The uses that only a deployment can change, such as in a build. The cluster keeps only a hash of `Value`. */
   Fixed: z.array(z.object({ Name: TEXT, Place: TEXT, IsStored: FLAG, Value: z.optional(TEXT) })),
   /** The used lines of local files, by `FILE:NAME`. The cluster keeps only hashes. */

@@ -10,6 +10,7 @@ import type {
 } from '../../api-types/stack-variables.ts'
 import type { ServiceSpec } from '../../api-types/swarm.ts'
 import { listBuildSecrets } from '../build-options.ts'
+import { toClusterName } from '../cluster-name.ts'
 import type { Conversion } from '../conversion.ts'
 import { listReferences, type EnvLine } from '../env-file.ts'
 import { formatPlace, listNames, listRequiredNames, valueOf } from '../interpolate.ts'
@@ -77,6 +78,7 @@ export function recordVariables(recording: Recording): RecordedVariables {
     Payloads,
     ...(Settings && { Settings }),
     InImages: listImageNames(file, references),
+    Inactive: listInactive(recording),
     Fixed: toFixed(file, fixed, expander),
     Local: Object.fromEntries(
       listLocalLines([...sources.Defaults, ...sources.EnvFiles]).map(({ key, template }) => [key, template]),
@@ -116,6 +118,11 @@ function listKeptNames({ file, isLocal }: Recording, uses: readonly Reference[])
   const local = new Set(localLines.filter((line) => effective.has(line)).map(({ Name }) => Name))
   const secrets = new Set(listBuildSecrets(file).map(({ source }) => file.project.secrets.get(source)?.environment))
   return uses.map(({ name }) => name).filter((name) => local.has(name) && !secrets.has(name))
+}
+
+function listInactive({ stack, file, services }: Recording): readonly string[] {
+  const keys = [...file.project.services.keys()].filter((key) => !services.has(key))
+  return keys.map((key) => toClusterName(file, stack, key))
 }
 
 function listImageNames(file: ComposeFile, references: readonly Reference[]): readonly string[] {

@@ -4,11 +4,11 @@ import { ReleaseRequest, type ReleaseReply } from '../../../../proto/gen/release
 import { desiredStackFromJson } from '../../../../src/api/convert/releases.ts'
 import { serviceSpecToJson } from '../../../../src/api/convert/services.ts'
 import { containerOf } from '../../../../src/manager/service-state.ts'
+import { describeKeptValues } from '../../../../src/manager/stacks/releases/model/kept-values.ts'
 import {
   findRunningContent,
   readRecord,
   readStored,
-  toKeptEnvFiles,
 } from '../../../../src/manager/stacks/releases/model/variable-record.ts'
 import { SentRelease } from '../../../../src/shared/api-types/routes/releases.ts'
 import type { PendingSettings } from '../../../../src/shared/api-types/stack-variables.ts'
@@ -54,17 +54,18 @@ export function convert(
   }
   const read = (path: string) => (path.slice(1) in all ? Buffer.from(all[path.slice(1)]!) : undefined)
   const record = readRecord(findRunningContent(scene.view, 'shop'))
+  const kept = record && describeKeptValues(record)
   const file = loadComposeFiles(['compose.yaml'], {
     directory: { workingDir: '/', home: '/', read },
     environment: shell,
     stackVariables,
-    keptEnvFiles: record && toKeptEnvFiles(record),
+    keptEnvFiles: kept?.KeptEnvFiles,
     delegation,
   })
   const running = {
     ...NOTHING_RUNS,
     specs,
-    variableUsage: record?.Sources.Usage,
+    variableUsage: kept?.VariableUsage,
   }
   const enabled = enableServices(file, only)
   const release = toRelease(enabled, { stack: 'shop', running, isLocal: (path) => path !== '/tracked.env' })

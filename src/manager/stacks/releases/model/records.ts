@@ -1,4 +1,5 @@
 /** Reads and writes the stored releases of a stack. */
+import { isDeepStrictEqual } from 'node:util'
 import {
   ReleaseContent,
   ReleaseOrigin,
@@ -11,6 +12,7 @@ import type { Release, ReleaseService, Service, ServiceSpec } from '../../../../
 import { STACK_LABEL } from '../../../../shared/base/stack-labels.ts'
 import { listSlotPaths, withoutSlotVolumes } from '../../../../shared/service-spec/slot-volumes.ts'
 import { isSameService } from '../../../task-rules/same-spec.ts'
+import { containerOf } from '../../../service-state.ts'
 import { withRunningState } from '../../../service-versions.ts'
 import { MAX_TRANSACTION_BYTES, type ReadView, type WriteView } from '../../../store/index.ts'
 
@@ -48,6 +50,9 @@ export const isChange = (step: ReleaseStep): boolean => isWrite(step) || step.ki
 
 export const hasChanged = (step: ReleaseStep): boolean => isChange(step) && step.startedAtMs > 0
 
+const hasReverted = ({ steps }: Release, service: string): boolean =>
+  steps.some(({ kind, name, startedAtMs }) => kind === StepKind.REVERT && name === service && startedAtMs > 0)
+
 export const newStep = (kind: StepKind, name = '', fields: Partial<ReleaseStep> = {}): ReleaseStep => ({
   ...ReleaseStep.create({ kind, name }),
   ...fields,
@@ -81,24 +86,51 @@ export function isSameVersion(left: ServiceSpec | undefined, right: ServiceSpec 
  * Returns a service's spec after the release and any rollback of it, or undefined if the service did not exist then.
  */
 export function specLeftBy(
-  { steps }: Release,
+  release: Release,
   { name, spec, before, preStartOf }: ReleaseService,
 ): ServiceSpec | undefined {
-  const own = steps.filter((step) => step.name === name)
-  const change = own.find(isChange)
-  const hasRolledBack = own.some(({ kind, startedAtMs }) => kind === StepKind.REVERT && startedAtMs > 0)
+  const change = release.steps.find((step) => step.name === name && isChange(step))
   if (preStartOf !== '') return undefined
-  return change === undefined || (change.startedAtMs > 0 && !hasRolledBack) ? spec : before
+  return change === undefined || (change.startedAtMs > 0 && !hasReverted(release, name)) ? spec : before
 }
 
-/** Stores a new release, and removes the oldest ones. The newest complete release always stays. */
+/** Returns the names of the services that a failed or cancelled release has written, and that have not rolled back. */
+export function listLeftServices(view: ReadView, release: Release): readonly string[] {
+  const { state, origin, stack, number, steps } = release
+  const hasFailed = state === ReleaseState.FAILED || state === ReleaseState.CANCELLED
+  if (!hasFailed || origin === ReleaseOrigin.SERVICES) return []
+  const later = listReleases(view, stack).filter((each) => each.number > number)
+  const isLeft = ({ name, spec }: ReleaseService): boolean => {
+    const service = findService(view, stack, name)
+    if (service === undefined || !steps.some((step) => step.name === name && isWrite(step) && hasChanged(step)))
+      return false
+    // A service that stays has a revert step if it has given back a port.
+    if (hasReverted(release, name) && service.unverified === undefined) return false
+    // The rollback of a later release may go further back than to this one.
+    const mayBeUndone = [release, ...later].some((each) => hasReverted(each, name))
+    return !mayBeUndone || isDeepStrictEqual(containerOf(service.spec), containerOf(spec))
+  }
+  return contentOf(view, release)
+    .services.filter(isLeft)
+    .map(({ name }) => name)
+}
+
+/** Returns true for a complete release, and for a failed one whose specs some services have kept. */
+export const hasTakenEffect = (view: ReadView, release: Release): boolean =>
+  release.state === ReleaseState.COMPLETE || listLeftServices(view, release).length > 0
+
+/**
+ * Stores a new release, and removes the oldest ones. The newest complete release always stays, and so does the one that
+ * has the current variables.
+ */
 export function addRelease(view: WriteView, release: Release, content: ReleaseContent): void {
   const earlier = listReleases(view, release.stack)
-  const good = earlier.find(isVerified)
+  const running = earlier.find((each) => hasTakenEffect(view, each))
+  const needed = new Set([earlier.find(isVerified), running].filter((each) => each !== undefined))
   // Otherwise a user who builds before each deployment would have half as many releases to roll back to.
   const superseded = earlier.filter((each, index) => isSupersededBuild(view, each, earlier.slice(0, index)))
-  const others = [...earlier.filter((each) => each !== good && !superseded.includes(each)), ...superseded]
-  for (const old of others.slice(KEPT_RELEASES - (good ? 2 : 1))) removeRelease(view, old)
+  const others = [...earlier.filter((each) => !needed.has(each) && !superseded.includes(each)), ...superseded]
+  for (const old of others.slice(KEPT_RELEASES - needed.size - 1)) removeRelease(view, old)
   view.create('release', release)
   view.create('releaseContent', { ...content, id: release.id })
 }

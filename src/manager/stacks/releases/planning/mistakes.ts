@@ -9,7 +9,7 @@ import { isPreview } from '../../../previews.ts'
 import { listServices } from '../../../stack-index.ts'
 import type { ReadView } from '../../../store/index.ts'
 import type { Draft } from './draft.ts'
-import { contentOf, isWrite, listReleases } from '../model/records.ts'
+import { contentOf, hasTakenEffect, isWrite, listReleases } from '../model/records.ts'
 import { readRecord } from '../model/variable-record.ts'
 
 /**
@@ -63,9 +63,8 @@ function wasDeployed(view: ReadView, stack: string, service: string): boolean {
 function askAboutDirectory(draft: Draft, project: ReleaseProject): void {
   const { view, stack } = draft.writer
   const complete = listReleases(view, stack).filter(({ state }) => state === ReleaseState.COMPLETE)
-  // The services of a failed first release may run for a long time.
-  const unfinished = listReleases(view, stack).filter(({ skipsRollback }) => skipsRollback)
-  const [json] = [...complete, ...unfinished].flatMap((release) => contentOf(view, release).projectJson ?? [])
+  const effective = listReleases(view, stack).filter((release) => hasTakenEffect(view, release))
+  const [json] = effective.flatMap((release) => contentOf(view, release).projectJson ?? [])
   const running = json === undefined ? project : (JSON.parse(json) as ReleaseProject)
   if (isOtherProject(running, project)) {
     draft.report({

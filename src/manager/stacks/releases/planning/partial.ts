@@ -2,29 +2,27 @@
  * Completes a release that has only some of a project's services. Its content must still describe the whole stack,
  * because rollbacks, stops and `stack env apply` read only one release. See docs/design/releases.md#partial-releases.
  */
-import { ReleaseOrigin, ReleaseService, ReleaseState, type Service } from '../../../../../proto/gen/objects.ts'
+import {
+  ReleaseOrigin,
+  ReleaseService,
+  ReleaseState,
+  type Release,
+  type Service,
+} from '../../../../../proto/gen/objects.ts'
 import type { DesiredStack } from '../../../../../proto/gen/releases.ts'
 import { nameOf } from '../../../../shared/access/index.ts'
 import type { ReleaseInputs } from '../../../../shared/api-types/releases.ts'
-import { listServices } from '../../../stack-index.ts'
 import { runsDatabase } from '../../../volumes/index.ts'
-import { contentOf, listReleases } from '../model/records.ts'
+import { contentOf, hasTakenEffect, listReleases } from '../model/records.ts'
 import { readTraits, type Writer } from '../model/writes.ts'
 import type { Draft } from './draft.ts'
 
-/** Returns the newest complete release that has files, or undefined if only Docker's client has deployed the stack. */
+/** Returns the newest release with files that was not rolled back. Those of Docker's client have no files. */
 export function findLastFromFiles({ view, stack }: Pick<Writer, 'view' | 'stack'>) {
-  const release = listReleases(view, stack).find(
-    ({ state, origin }) => state === ReleaseState.COMPLETE && origin !== ReleaseOrigin.SERVICES,
-  )
+  const isDeployed = (each: Release): boolean =>
+    each.skipsRollback === true ? hasTakenEffect(view, each) : each.state === ReleaseState.COMPLETE
+  const release = listReleases(view, stack).find((each) => isDeployed(each) && each.origin !== ReleaseOrigin.SERVICES)
   return release && { release, content: contentOf(view, release) }
-}
-
-/** Returns the names of the omitted services that exist. */
-export function listOmittedServices({ writer: { view, stack }, omitted }: Draft): readonly string[] {
-  return listServices(view, stack)
-    .map(nameOf)
-    .filter((name) => omitted.has(name))
 }
 
 /** Tells the draft which services the request omits, and returns the request with their build inputs. */

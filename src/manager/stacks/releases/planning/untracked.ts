@@ -1,9 +1,9 @@
 /** Asks before a release replaces a secret or config that git does not track. See docs/guides/project-files.md. */
-import { ReleaseOrigin, ReleaseState } from '../../../../../proto/gen/objects.ts'
+import { ReleaseOrigin } from '../../../../../proto/gen/objects.ts'
 import type { DesiredStack } from '../../../../../proto/gen/releases.ts'
 import { nameOf } from '../../../../shared/access/index.ts'
 import type { ReleaseProject } from '../../../../shared/api-types/releases.ts'
-import { contentOf, listReleases } from '../model/records.ts'
+import { contentOf, hasTakenEffect, listReleases } from '../model/records.ts'
 import type { Draft } from './draft.ts'
 import { FILE_KINDS, findCurrentVersion, hasData } from './files.ts'
 
@@ -17,7 +17,7 @@ const readProject = ({ projectJson = '{}' }: Source) => JSON.parse(projectJson) 
  */
 function findRunningSource({ writer: { view, stack } }: Draft): Source | undefined {
   return listReleases(view, stack)
-    .filter(({ state, origin }) => state === ReleaseState.COMPLETE && origin !== ReleaseOrigin.VARIABLES)
+    .filter((release) => hasTakenEffect(view, release) && release.origin !== ReleaseOrigin.VARIABLES)
     .map((release) => ({ commit: release.commit, projectJson: contentOf(view, release).projectJson }))
     .find(({ commit, projectJson }) => commit !== '' || projectJson !== undefined)
 }

@@ -1,10 +1,15 @@
 /** An env file that git does not track follows the rule of all untracked files. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { ControlService } from '../../../../../proto/gen/control.ts'
+import { StackActionRequest } from '../../../../../proto/gen/stops.ts'
 import { containerOf } from '../../../../../src/manager/service-state.ts'
 import { findRunningContent } from '../../../../../src/manager/stacks/releases/model/variable-record.ts'
-import { toRollback } from '../../../../sim/release-scene.ts'
-import { apply, convert, deploy, envOf, listQuestions, toDeployment } from '../../../shared/access/projects.ts'
+import { withContainer } from '../../../../../src/manager/stacks/releases/model/specs.ts'
+import type { SentRelease } from '../../../../../src/shared/api-types/releases.ts'
+import { START_STOPPED } from '../../../../../src/shared/releases/choices.ts'
+import { toRequest, toRollback } from '../../../../sim/release-scene.ts'
+import { apply, convert, deploy, envOf, listQuestions, toApply, toDeployment } from '../../../shared/access/projects.ts'
 import type { Project, Texts } from '../../../shared/access/projects.ts'
 import { Team } from '../../../shared/access/team.ts'
 
@@ -126,4 +131,129 @@ test("in a delegated stack, a kept line neither reads the caller's variables nor
   await deploy(team, { services: { web: { hostname: '$STAGE' } }, files: { '.env': 'STAGE=private' } })
   const choosing = { services: { web: { env_file: '${STAGE:-dev}.env' } }, files: { 'private.env': 'KEY=hush' } }
   assert.throws(() => convert(team, { ...choosing, delegation }), { code: 'stored-value' })
+})
+
+const withKey = (key: string): Project => ({
+  services: { web: { environment: ['KEY'] }, worker: { environment: ['KEY'], depends_on: ['web'] } },
+  files: { '.env': `KEY=${key}` },
+})
+const COLLEAGUE = { services: withKey('').services }
+const readKeys = (team: Team) => ['web', 'worker'].flatMap((name) => envOf(team, name))
+
+/** Deploys a `web` that no node can run, so that the release never reaches `worker`. */
+async function failWith(team: Team, project: Project): Promise<void> {
+  const placement = { constraints: ['node.labels.absent==true'] }
+  const web = { ...project.services['web'], scale: 1, deploy: { placement } }
+  const request = fromGit(team, { ...project, services: { ...project.services, web } })
+  const { State } = await team.scene.deploy({
+    ...request,
+    confirmed: ['local-variables', START_STOPPED],
+    timeoutMs: 5_000,
+  })
+  assert.equal(State, 'failed')
+}
+
+async function startAndTakeDown(...names: readonly string[]): Promise<Team> {
+  const team = await Team.start()
+  await team.scene.deploy(fromGit(team, withKey('leaked')))
+  await team.scene.ask(
+    ControlService.stopStack,
+    StackActionRequest.create({ stack: 'shop', services: names, isDown: true }),
+  )
+  await team.scene.run(5_000)
+  return team
+}
+
+test('the values of a failed first release are kept and protected', async () => {
+  const team = await Team.start()
+  await failWith(team, withKey('live'))
+  assert.deepEqual(await listQuestions(team, toDeployment(team, withKey('laptop'))), ['local-variables'])
+  await team.scene.deploy(fromGit(team, COLLEAGUE))
+  assert.deepEqual(readKeys(team), ['KEY=live', 'KEY=live'])
+})
+
+for (const names of [[], ['web']]) {
+  const command = ['down', ...names].join(' ')
+  test(`neither a colleague nor a rollback brings back a key that a failed release has replaced after "${command}"`, async () => {
+    for (const toNext of [(team: Team) => fromGit(team, COLLEAGUE), () => toRollback(1)]) {
+      const team = await startAndTakeDown(...names)
+      await failWith(team, withKey('rotated'))
+      assert.deepEqual(readKeys(team), ['KEY=rotated', 'KEY=leaked'])
+      assert.ok((await listQuestions(team, fromGit(team, withKey('leaked')))).includes('local-variables'))
+      await team.scene.deploy({ ...toNext(team), confirmed: [START_STOPPED] })
+      assert.deepEqual(readKeys(team), ['KEY=rotated', 'KEY=rotated'])
+    }
+  })
+}
+
+test('the values of a failed release outlast the history, and a manual change', async () => {
+  const team = await startAndTakeDown('web')
+  await failWith(team, withKey('rotated'))
+  const unrelated = { services: { other: { constraint: 'node.labels.absent==true' } } }
+  for (let count = 0; count < 10; count += 1) await team.scene.deploy({ ...toRequest(unrelated), timeoutMs: 2_000 })
+  await team.scene.update('shop_worker', (spec) => withContainer(spec, { hostname: 'manual' }))
+  await team.scene.run(60_000)
+  await team.scene.deploy({ ...fromGit(team, COLLEAGUE), confirmed: [START_STOPPED] })
+  assert.deepEqual(readKeys(team), ['KEY=rotated', 'KEY=rotated'])
+})
+
+test('a stored value is applied to the services that a failed release has not reached', async () => {
+  const team = await startAndTakeDown('web')
+  await team.setVariables('admin', { KEY: 'rotated' })
+  await failWith(team, withKey('leaked'))
+  const { Changes } = await team.scene.plan(await toApply(team))
+  assert.ok(Changes.some(({ Name }) => Name === 'shop_worker'))
+})
+
+test('the values of a release that has rolled back are not kept', async () => {
+  const team = await Team.start()
+  await team.scene.deploy(fromGit(team, withKey('live')))
+  await failWith(team, withKey('typo'))
+  assert.deepEqual((await team.scene.plan(fromGit(team, COLLEAGUE))).Changes, [])
+})
+
+const TOOLS = { COMPOSE_PROFILES: 'tools' }
+const withTool = (value: string): Project => ({
+  services: {
+    web: { environment: { KEY: '${KEY:-dev}' } },
+    tool: { profiles: ['tools'], image: 'app:${TOOL_TAG:-1}', env_file: 'tool.env', environment: ['TOOL'] },
+  },
+  files: { '.env': `KEY=live\nTOOL_TAG=2\nTOOL=${value}`, 'tool.env': `TOKEN=${value}` },
+})
+
+/** The last release leaves the profile out, and removes `KEY`. */
+async function startWithInactiveTool(more: SentRelease = {}): Promise<Team> {
+  const team = await Team.start()
+  for (const value of ['leaked', 'live']) await team.scene.deploy(fromGit(team, { ...withTool(value), shell: TOOLS }))
+  await team.scene.deploy(toDeployment(team, { ...withTool('live'), files: { '.env': 'TOOL=live' } }, more))
+  return team
+}
+
+test('the values of an inactive profile stay kept and protected, and a removed value does not return', async () => {
+  // A push does not name the inactive services.
+  for (const more of [{}, { Inactive: [] }]) {
+    const team = await startWithInactiveTool(more)
+    const colleague = { services: withTool('').services }
+    await team.scene.deploy({ ...fromGit(team, colleague), confirmed: [] })
+    const { Changes, Questions } = await team.scene.plan(fromGit(team, { ...colleague, shell: TOOLS }))
+    assert.deepEqual([Changes, Questions], [[], []])
+    const laptop = fromGit(team, { ...withTool('laptop'), shell: TOOLS })
+    assert.deepEqual(await listQuestions(team, laptop), ['local-variables'])
+  }
+})
+
+test('a rollback keeps the current values of an inactive profile', async () => {
+  const team = await startWithInactiveTool()
+  await deploy(team, { services: { ...withTool('').services, web: { image: 'app:3' } } })
+  await team.scene.deploy(toRollback(1))
+  assert.deepEqual(envOf(team, 'tool'), ['TOKEN=live', 'TOOL=live'])
+})
+
+test('a stored value reaches an inactive profile, and stays there when a client without the file enables it', async () => {
+  const team = await startWithInactiveTool()
+  await team.setVariables('admin', { TOKEN: 'rotated' })
+  await apply(team)
+  assert.deepEqual(envOf(team, 'tool'), ['TOKEN=rotated', 'TOOL=live'])
+  await deploy(team, { services: withTool('').services, shell: TOOLS })
+  assert.deepEqual(envOf(team, 'tool'), ['TOKEN=rotated', 'TOOL=live'])
 })

@@ -11,6 +11,7 @@ import { withAnonymousVolumes } from '../../../../../shared/service-spec/slot-vo
 import { isPreview } from '../../../../previews.ts'
 import { containerOf, withComposeKeys } from '../../../../service-state.ts'
 import { listMissingRuns, listStackVolumes } from '../../../../volumes/index.ts'
+import { withOmittedValues } from '../../model/kept-values.ts'
 import { imageOf } from '../../model/databases.ts'
 import type { Draft } from '../draft.ts'
 import { findLastFromFiles } from '../partial.ts'
@@ -226,5 +227,5 @@ function warnOfUnused(draft: Draft, record: VariableRecord, services: readonly E
   for (const { name } of services.filter((each) => !deployed.has(each.name)))
     draft.report({ kind: 'undeployed-service', service: name })
   const storedKeys = Object.keys(readStored(view, stack))
-  draft.report(...listUnusedEffects(record.Sources.Usage, storedKeys, stack))
+  draft.report(...listUnusedEffects(withOmittedValues(record).Sources.Usage, storedKeys, stack))
 }

@@ -13,6 +13,7 @@ import {
 import { containerOf } from '../../../../service-state.ts'
 import { isSameTask } from '../../../../task-rules/same-spec.ts'
 import type { Draft } from '../draft.ts'
+import { withOmittedValues } from '../../model/kept-values.ts'
 import { contentOf, findService } from '../../model/records.ts'
 import { runsOnce, withContainer } from '../../model/specs.ts'
 import { listServices } from '../../../../stack-index.ts'
@@ -51,8 +52,8 @@ export function planRollbackValues(
   const running = readRecord(findRunningContent(view, stack)) ?? record
   const change = oldVariables
     ? new VariableChange(draft, record)
-    : new VariableChange(draft, { ...record, Local: running.Local }, (Sources) =>
-        withRunningValues({ ...record, Sources }, running.Sources),
+    : new VariableChange(draft, { ...record, Local: withOmittedValues(running).Local }, (Sources) =>
+        withRunningValues({ ...record, Sources }, readRunningSources(running, Sources)),
       )
 
   // A rollback runs no jobs, so they need no new values.
@@ -114,6 +115,13 @@ function listNewerJobs({ writer: { view, stack } }: Draft, target: Release): rea
 
 const toFilesByName = ({ EnvFiles }: VariableSources) => new Map(EnvFiles.map((file) => [file.Name, file]))
 const isTracked = ({ State }: VariableFile): boolean => State === 'tracked'
+
+/** Includes an omitted service's env file only if the earlier release has it, because it would look like a rename. */
+function readRunningSources(running: VariableRecord, earlier: VariableSources): VariableSources {
+  const { Sources } = withOmittedValues(running)
+  const names = new Set([...running.Sources.EnvFiles, ...earlier.EnvFiles].map(({ Name }) => Name))
+  return { ...Sources, EnvFiles: Sources.EnvFiles.filter(({ Name }) => names.has(Name)) }
+}
 
 /**
  * Merges the running release's shell and local-file values into the sources of the earlier release.

@@ -2,11 +2,10 @@
 import type { DesiredStack } from '../../../../../../proto/gen/releases.ts'
 import { namesOf, parseKey, selectKeys, toFileKey } from '../../../../../shared/api-types/stack-variables.ts'
 import type { VariableFile, VariableSources, VariableUsage } from '../../../../../shared/api-types/stack-variables.ts'
-import { listReferences } from '../../../../../shared/compose/env-file.ts'
 import { escapeDollars } from '../../../../../shared/compose/interpolate.ts'
 import { toGeneralVariables } from '../../../../../shared/compose/variables/expand.ts'
 import { listServices } from '../../../../stack-index.ts'
-import { hashValue, listTemplateLines, readStored } from '../../model/variable-record.ts'
+import { hashValue, listDefaults, listReferencedNames, readStored } from '../../model/variable-record.ts'
 import type { StoredValues, VariableRecord } from '../../model/variable-record.ts'
 import type { Draft } from '../draft.ts'
 import { protectsUntracked } from '../untracked.ts'
@@ -59,11 +58,6 @@ export function askAboutLocalValues(
   draft.report({ kind: asks ? 'local-variables' : 'expected-local-variables', ...facts })
 }
 
-const listDefaults = ({ Sources, Settings }: VariableRecord): readonly VariableFile[] => [
-  ...Sources.Defaults,
-  ...(Settings?.Sources.Defaults ?? []),
-]
-
 /**
  * Returns the keys of the local lines that are new or changed. After a rollback, the running release knows two values
  * of a line: the one that it has restored, and the one that was last sent.
@@ -102,13 +96,6 @@ function compareReferences(next: VariableRecord, running: VariableRecord): Diffe
   }
 }
 
-/** Unlike `Usage.Mentioned`, this leaves out the names that only disabled services refer to. */
-function listReferencedNames(record: VariableRecord): ReadonlySet<string> {
-  const lines = [...listTemplateLines(record), ...listDefaults(record).flatMap(({ Lines }) => Lines)]
-  const ofSettings = record.Settings?.Names ?? []
-  return new Set([...lines.flatMap(listReferences), ...ofSettings, ...record.Fixed.map(({ Name }) => Name)])
-}
-
 /** Returns a hash of what each `${NAME}` gets from the shell or a file, as `Local` would have it. */
 function hashReferences(record: VariableRecord): ReadonlyMap<string, string | undefined> {
   const hashes = new Map(record.Fixed.map(({ Name, Value }) => [Name, Value]))
@@ -124,7 +111,7 @@ function hashReferences(record: VariableRecord): ReadonlyMap<string, string | un
 function compareShells(next: VariableRecord, running: VariableRecord, stored: StoredValues): Differences {
   const now = readShell(next)
   const before = readShell(running)
-  const stillUsed = new Set(next.Sources.Usage.Mentioned)
+  const stillUsed = listReferencedNames(next)
   const changed = now.keys().filter((name) => now.get(name) !== before.get(name))
   const missing = before.keys().filter((name) => !now.has(name) && stillUsed.has(name))
 

@@ -1,40 +1,51 @@
-/** Records the variables of a partial release. The services that it omits keep their templates and values. */
+/** Records the variables of the services that a release leaves alone. They keep their templates and values. */
 import type { DesiredStack } from '../../../../../../proto/gen/releases.ts'
+import { nameOf } from '../../../../../shared/access/index.ts'
 import type { RecordedSettings } from '../../../../../shared/api-types/stack-variables.ts'
 import { toGeneralVariables } from '../../../../../shared/compose/variables/expand.ts'
-import { findRunningContent, hashValue, readRecord, type VariableRecord } from '../../model/variable-record.ts'
+import { listServices } from '../../../../stack-index.ts'
+import {
+  findRunningContent,
+  hashValue,
+  readRecord,
+  selectGroups,
+  withoutRepetitions,
+} from '../../model/variable-record.ts'
+import type { FixedUses, VariableRecord } from '../../model/variable-record.ts'
 import type { Draft } from '../draft.ts'
-import { listOmittedServices } from '../partial.ts'
 import { readSettingValues } from './settings.ts'
-
-type FixedUses = VariableRecord['Fixed']
 
 /**
  * Merges the running record into the draft's, which describes the whole project as it is on the user's machine.
  * @throws invalid-argument `compose-file`, `release-too-large`
  */
-export function keepOmittedVariables(draft: Draft, { services }: DesiredStack): void {
+export function keepOmittedVariables(draft: Draft, { services, prune }: DesiredStack): void {
   const { view, stack } = draft.writer
   const sent = draft.variables
-  if (sent === undefined || !draft.isPartial) return
+  if (sent === undefined) return
   const deployed = new Set(services.map(({ name }) => name))
   const own = { ...sent, Services: sent.Services.filter(({ Name }) => deployed.has(Name)) }
   const running = readRecord(findRunningContent(view, stack))
-  const omitted = new Set(listOmittedServices(draft))
-  draft.variables = running === undefined || omitted.size === 0 ? own : merge(own, running, omitted)
+  // The request of a push omits no service, so only its record tells an inactive service from an orphan.
+  const inactive = new Set(prune ? [] : sent.Inactive).difference(deployed)
+  const isLeftAlone = (name: string): boolean => draft.omitted.has(name) || inactive.has(name)
+  const omitted = new Set(listServices(view, stack).map(nameOf).filter(isLeftAlone))
+  if (running === undefined || omitted.size === 0) draft.variables = own
+  else if (draft.isPartial) draft.variables = merge(own, running, omitted)
+  // A profile may stay inactive permanently, so its settings must not block `stack env apply` for the other services.
+  else draft.variables = { ...own, earlier: selectGroups(running, omitted), newerJobs: listNewerJobs(running, omitted) }
+}
+
+function listNewerJobs({ newerJobs = [] }: VariableRecord, omitted: ReadonlySet<string>): readonly string[] {
+  return newerJobs.filter((name) => omitted.has(name))
 }
 
 function merge(own: VariableRecord, running: VariableRecord, omitted: ReadonlySet<string>): VariableRecord {
-  const groups = [running, ...(running.earlier ?? [])].map(({ Sources, Services, Payloads }) => ({
-    Sources,
-    Payloads,
-    Services: Services.filter(({ Name }) => omitted.has(Name)),
-  }))
   return {
     ...own,
-    earlier: groups.filter(({ Services }) => Services.length > 0),
+    earlier: selectGroups(running, omitted),
     Fixed: withoutRepetitions([...own.Fixed, ...running.Fixed, ...listMixedSettings(own, running)]),
-    newerJobs: (running.newerJobs ?? []).filter((name) => omitted.has(name)),
+    newerJobs: listNewerJobs(running, omitted),
   }
 }
 
@@ -60,13 +71,5 @@ function toFixedUses(settings: RecordedSettings): FixedUses {
     const value = values.get(Name)
     const use = { Name, Place: 'services that were deployed separately', IsStored: Object.hasOwn(stored, Name) }
     return value === undefined ? use : { ...use, Value: hashValue(value) }
-  })
-}
-
-/** Keeps at most two values of each variable. No stored value equals both, so a third would change no decision. */
-function withoutRepetitions(uses: FixedUses): FixedUses {
-  return [...Map.groupBy(uses, ({ Name }) => Name).values()].flatMap(([first, ...others]) => {
-    const different = others.find(({ Value }) => Value !== first?.Value)
-    return [first, different].filter((use) => use !== undefined)
   })
 }

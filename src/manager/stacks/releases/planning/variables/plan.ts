@@ -12,6 +12,7 @@ import {
 } from '../../../../../shared/api-types/stack-variables.ts'
 import type { ReleaseVariables, VariableSources } from '../../../../../shared/api-types/stack-variables.ts'
 import type { Draft } from '../draft.ts'
+import { withOmittedValues } from '../../model/kept-values.ts'
 import { MAX_CONTENT_BYTES } from '../../model/records.ts'
 import {
   findRunningContent,
@@ -57,7 +58,7 @@ export function planVariables(draft: Draft, desired: DesiredStack): void {
   }
   const record = withHashedValues(sent)
   const running = readRecord(findRunningContent(view, stack))
-  askAboutLocalValues(draft, desired, record, running)
+  askAboutLocalValues(draft, desired, record, running && withOmittedValues(running))
   if (running !== undefined) {
     askAboutEmptyValues(draft, listEmptied(record, running))
     askAboutMovedValues(draft, record.Sources, running.Sources)
