@@ -172,9 +172,10 @@ export function planChange(before: Ruleset | undefined, after: Ruleset): TableCh
   // All chains are emptied before any is deleted, because they can refer to each other.
   const removed = sorted([...before.chains].filter(([chain]) => !after.chains.has(chain)))
   for (const [chain] of removed) closing.push({ do: 'flush chain', chain })
-  for (const [chain] of removed) closing.push({ do: 'delete chain', chain })
+  // A rule can name a map, and a map can name a chain. So the maps go after the rules, and before the chains.
   for (const [set, { kind }] of sorted([...before.sets].filter(([name]) => !after.sets.has(name))))
     closing.push({ do: 'delete set', set, kind })
+  for (const [chain] of removed) closing.push({ do: 'delete chain', chain })
   const commands = [...opening, ...deletions, ...rules, ...additions, ...closing]
   return commands.length === 0 ? undefined : { family: after.family, table: after.table, commands }
 }

@@ -281,6 +281,13 @@ const SEQUENCES: Readonly<Record<string, readonly Ruleset[]>> = {
       mesh: [{ protocol: 'tcp', publishedPort: 443, targetPort: 8443, backends: ['10.0.0.6'] }],
     }),
   ],
+  'the table of a host that loses its last mesh port on one address': [
+    hostRuleset({
+      ...HOST,
+      mesh: [{ protocol: 'tcp', hostAddress: '127.0.0.1', publishedPort: 81, targetPort: 80, backends: ['10.0.0.6'] }],
+    }),
+    hostRuleset({ ...HOST, mesh: [] }),
+  ],
   'the table of a host for IPv6': [hostRuleset(HOST6, IPV6), hostRuleset({ ...HOST6, forwards: [], dead: [] }, IPV6)],
   'the table of a container for IPv6': [
     containerRuleset6({ vips: [vip('fd00::c8', 'fd00::5', 'fd00::6'), vip('fd00::c9')], dead: ['fd00::9'] })!,
