@@ -3,7 +3,7 @@
  *
  * The requests go straight to the backend of their route. So no login or limit stops them, they call no other service,
  * and they are not logged. A visitor may have written the page's links, so none is followed past a login or a list of
- * addresses that the home page lacks.
+ * addresses that the home page lacks. Nor is a path requested that the proxy would refuse from a visitor.
  */
 import type { IncomingMessage } from 'node:http'
 import { isDeepStrictEqual } from 'node:util'
@@ -114,6 +114,7 @@ async function get(
   // The proxy redirects a plain request for which only HTTPS has a route.
   const route = (await haproxy.match(probe)) ?? (await haproxy.match({ ...probe, scheme: 'https' }))
   if (route === undefined) return { kind: 'unrouted' }
+  if (route === 'refused') return { kind: 'skipped' }
   const [target] = route.targets
   const isOwn = route.targets.every((each) => each.kind === 'service' && each.stack === stack)
   const isOpaque = route.middlewares.some(({ kind }) => OPAQUE_MIDDLEWARES.includes(kind))

@@ -24,6 +24,7 @@ const CONNECT_TIMEOUT_MS = 2_000
 /** A trace tries at most this many tasks, and lists at most this many other routers. */
 const LISTED_LIMIT = 20
 const FOREIGN = 'a route of another stack takes this request; an admin can trace it'
+const REFUSED = 'responds with 400: the path is malformed, or applications could read it as that of another route'
 
 type Shown = (route: Route) => boolean
 
@@ -41,6 +42,7 @@ export async function trace(
   if (url.hostname === proxy.assignment.listeners.dashboardDomain)
     return [...entry, step('router', 'ok', 'this is the domain of the dashboard, which the managers serve')]
   const route = await proxy.haproxy.match(probe)
+  if (route === 'refused') return [...entry, step('router', 'failed', REFUSED)]
   if (route === undefined) return [...entry, ...(await unroutedSteps(proxy, probe, url.hostname, isShown))]
   if (!isShown(route)) return [...entry, step('router', 'warning', FOREIGN)]
   const router = step(
@@ -95,6 +97,7 @@ async function unroutedSteps(
   isShown: Shown,
 ): Promise<readonly TraceStep[]> {
   const secure = probe.scheme === 'http' ? await haproxy.match({ ...probe, scheme: 'https' }) : undefined
+  if (secure === 'refused') return [step('router', 'failed', REFUSED)]
   if (secure !== undefined && !isShown(secure)) return [step('router', 'warning', FOREIGN)]
   if (secure !== undefined) return [step('router', 'ok', `redirects to HTTPS, where ${secure.id} matches`)]
   const near = (await haproxy.routes()).filter(

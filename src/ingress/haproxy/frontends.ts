@@ -58,13 +58,12 @@ const SERVE_CHALLENGE = [
 const NOT_FOUND = 'http-request return status 404 content-type text/plain string "404 page not found\\n"'
 
 export function frontendSections(listeners: Listeners, routes: readonly PlacedRoute[]): readonly string[] {
-  const matching = {
-    http: matchingRules(routes, { scheme: 'http' }),
-    https: matchingRules(routes, { scheme: 'https' }),
-  }
   // An imported proxy does not choose the router. If it has ended TLS, a redirect would never end.
   const hasHttpsRoute = `!{ var(txn.route) -m beg unrouted } !${usesScheme('https')}`
-  const toHttps = [...matching.https, ...redirect(urlWith('https', listeners.ports.https), false, hasHttpsRoute)]
+  const toHttps = [
+    ...matchingRules(routes, { scheme: 'https' }),
+    ...redirect(urlWith('https', listeners.ports.https), false, hasHttpsRoute),
+  ]
   return [
     ...SCHEMES.flatMap((scheme) => [
       `frontend ${scheme}`,
@@ -74,7 +73,7 @@ export function frontendSections(listeners: Listeners, routes: readonly PlacedRo
       // A replaced process keeps its connections, but its routes and tasks no longer change. So it passes all requests
       // on.
       ...successorBackend(scheme),
-      ...tracer(scheme, matching[scheme]),
+      ...tracer(scheme, routes),
       `backend unrouted-${scheme}`,
       'http-request set-log-level silent',
       ...(scheme === 'http' && listeners.ports.https !== 0 ? toHttps : []),
@@ -213,13 +212,21 @@ function successorBackend(scheme: Scheme): readonly string[] {
   ]
 }
 
-/** Returns a frontend that responds with the name of the request's backend, for `essaim http trace`. */
-function tracer(scheme: Scheme, matching: readonly string[]): readonly string[] {
+/**
+ * Returns a frontend that responds with the name of the request's backend, for `essaim http trace` and for the requests
+ * of a release. It refuses the paths that a visitor may not send.
+ */
+function tracer(scheme: Scheme, routes: readonly PlacedRoute[]): readonly string[] {
   return [
     `frontend trace-${scheme}`,
     `bind unix@${socketFile(`trace-${scheme}`)} mode 600 accept-proxy`,
     ...READ_TARGET,
-    ...matching,
+    ...matchingRules(routes, { scheme }),
+    ...READ_LOOSELY,
+    ...ambiguityRules(routes, { scheme }),
+    // The rules above may end with `allow`, which skips all further rules of the frontend.
+    `default_backend traced-${scheme}`,
+    `backend traced-${scheme}`,
     'http-request return hdr essaim-backend %[var(txn.route),field(1,:)]',
   ]
 }

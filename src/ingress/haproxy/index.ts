@@ -213,10 +213,10 @@ export class Haproxy {
     return (await Promise.all(this.#processes().map(read))).flat()
   }
 
-  /** Asks HAProxy which route a request would take. No task sees the request. */
-  async match(probe: Probe): Promise<Route | undefined> {
+  /** Asks HAProxy which route a request would take, or whether it refuses the path. No task sees the request. */
+  async match(probe: Probe): Promise<Route | 'refused' | undefined> {
     const backend = await backendFor(probe, this.#launcher.path(socketFile(`trace-${probe.scheme}`)))
-    return this.#current?.layout.backends.get(backend)?.route
+    return backend === undefined ? 'refused' : this.#current?.layout.backends.get(backend)?.route
   }
 
   /** Sends a request without a body to a task of the route. It skips the middlewares. */
@@ -319,7 +319,7 @@ export class Haproxy {
   }
 }
 
-async function backendFor({ method, path, headers, client }: Probe, traceSocket: string): Promise<string> {
+async function backendFor({ method, path, headers, client }: Probe, traceSocket: string): Promise<string | undefined> {
   const createConnection = () => {
     const socket = connect(traceSocket)
     socket.write(`PROXY ${isIPv6(client) ? 'TCP6' : 'TCP4'} ${client} ${client} 1 1\r\n`)
@@ -328,5 +328,5 @@ async function backendFor({ method, path, headers, client }: Probe, traceSocket:
   const call = request({ method, path, headers, createConnection, signal: AbortSignal.timeout(PROBE_TIMEOUT_MS) })
   const [response] = (await once(call.on('error', () => undefined).end(), 'response')) as [IncomingMessage]
   call.destroy()
-  return String(response.headers['essaim-backend'])
+  return response.headers['essaim-backend']?.toString()
 }

@@ -6,13 +6,18 @@ import { test } from 'node:test'
 import { routed, TASK_PORT, TestProxy } from '../../kit/http-proxy.ts'
 
 const FILES = ['/good.js', '/gone.js', '/fallback.js', '/other/a.js', 'https://cdn.test/a.js']
-const PAGE = FILES.map((file) => `<script src="${file}"></script>`).join('')
+const toPage = (files: readonly string[]): string => files.map((file) => `<script src="${file}"></script>`).join('')
+const PAGE = toPage(FILES)
+/** Some application reads each of these as a path below `/admin`. */
+const DISGUISED = ['//admin/b', '/x/..;/admin/c', '/;x/admin/d', '/ADMIN/e', '/%2Fadmin/f', '//x/admin/g', '/%61dmin/h']
+const HOSTILE_PAGE = toPage([...DISGUISED, '/good.js'].map((path) => `http://forum.test${path}`))
 
 const seen: string[] = []
 const application = createServer(({ method, url = '', headers }, response) => {
   seen.push(`${method} ${headers.host}${url}`)
   if (headers.host === 'broken.test') response.writeHead(500).end()
   else if (headers.host === 'shop.test' && url === '/') response.writeHead(302, { location: '/login' }).end()
+  else if (url === '/posts') response.writeHead(200, { 'content-type': 'text/html' }).end(HOSTILE_PAGE)
   else if (url === '/good.js') response.writeHead(200, { 'content-type': 'text/javascript' }).end()
   else if (url === '/gone.js') response.writeHead(404).end()
   else response.writeHead(200, { 'content-type': 'text/html' }).end(url === '/login' ? PAGE : '')
@@ -63,4 +68,17 @@ test('a visit follows no link or redirect past a guard that the home page lacks'
   seen.length = 0
   await node.proxy.visitPages('shop', ['http://shop.test', 'http://blog.test/login'], new AbortController().signal)
   assert.deepEqual(seen.sort(), ['GET blog.test/good.js', 'GET blog.test/login', 'GET shop.test/'])
+})
+
+test('a visit requests no path that the proxy would refuse from a visitor', async () => {
+  await using node = new TestProxy()
+  const guard = {
+    'routers.admin.rule': 'Host(`forum.test`) && PathPrefix(`/admin`)',
+    'routers.admin.middlewares': 'office',
+    'middlewares.office.ipallowlist.sourcerange': '10.0.0.0/8',
+  }
+  await node.serve([routed('forum', {}, { stack: 'forum' }), routed('admin', guard, { stack: 'forum' })])
+  seen.length = 0
+  const [page] = await node.proxy.visitPages('forum', ['http://forum.test/posts'], new AbortController().signal)
+  assert.deepEqual([seen, page?.missing], [['GET forum.test/posts', 'GET forum.test/good.js'], []])
 })
