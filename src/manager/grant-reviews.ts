@@ -1,6 +1,7 @@
 /**
- * Asks admins to review the wide grants from version 0.4. That version added them by itself when it delegated a stack,
- * and did not record which grants an admin had chosen. They stay in force, so that the upgrade stops no deployment.
+ * Asks admins to review the wide grants from version 0.4, and the grants of images from 0.5. These versions added them
+ * when they delegated a stack, and did not record which grants an admin had chosen. They stay in force, so that the
+ * upgrade stops no deployment.
  */
 import type { StoredUser } from '../../proto/gen/objects.ts'
 import { formatOptions, grantsOf, isDelegated, isGrantable, isStackAccount } from '../shared/access/index.ts'
@@ -16,15 +17,28 @@ const stackOf = (account: StoredUser): string => grantsOf(account, 'Stacks')[0] 
  * deployers. Call this in the transaction that reaches `GRANT_REVIEWS_LEVEL`.
  */
 export function beginGrantReviews(view: WriteView): void {
-  for (const stored of [...view.list('user')].filter(isStackAccount)) {
-    const stack = stackOf(stored)
-    const isPreview = Object.hasOwn(stored.previews, stack)
-    if (isPreview || !isDelegated(view, stack)) continue
+  for (const stored of listDelegatedAccounts(view)) {
     const account = withoutRootDirectories(stored)
     const wide = listWideGrants(view, account, listGrants(account))
     const hasObstacle = listMisfits(view, account).some(({ obstacle }) => obstacle !== undefined)
     putStackAccount(view, withUnreviewed({ ...account, undecided: hasObstacle || account.undecided }, wide))
   }
+}
+
+/** Marks the grants of images. Call this in the transaction that reaches `IMAGE_REVIEWS_LEVEL`. */
+export function beginImageReviews(view: WriteView): void {
+  for (const account of listDelegatedAccounts(view)) {
+    const images = listGrants(account).filter(({ grant }) => grant === 'Images')
+    const others = listUnreviewed(account).filter(({ grant }) => grant !== 'Images')
+    if (images.length > 0) putStackAccount(view, withUnreviewed(account, [...others, ...images]))
+  }
+}
+
+/** Leaves out previews, which get their grants from their stack. */
+function listDelegatedAccounts(view: ReadView): readonly StoredUser[] {
+  const isPreview = (account: StoredUser): boolean => Object.hasOwn(account.previews, stackOf(account))
+  const accounts = [...view.list('user')].filter(isStackAccount)
+  return accounts.filter((account) => !isPreview(account) && isDelegated(view, stackOf(account)))
 }
 
 /** Version 0.4 accepted some directories whose code runs as root. */

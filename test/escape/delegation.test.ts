@@ -39,18 +39,32 @@ test("an admin who applies variables copies no foreign image into a deployer's v
   assert.doesNotMatch(await run('docker service inspect shop_thief'), /private/)
 })
 
-test("the service eu-db of shop does not get the name of shop-eu's replica", async () => {
+test("Compose's names of a delegated stack resolve only inside that stack", async () => {
   const toServer = (GREETING: string) => ({ ...IDLE, networks: ['shared'], environment: { GREETING } })
-  await users.run('mallory', toDeployment('shop', { 'eu-db': toServer('impostor') }))
-  await run(toDeployment('shop-eu', { db: toServer('genuine') }))
-  // Both stacks are delegated, so neither has precedence for that reason.
-  await run('essaim stack grant shop-eu --network shared; essaim user add eve --role deployer --stack shop-eu')
-  await run('docker service update -d --force shop-eu_db')
+  const request = (from: string, name: string): Promise<string> =>
+    run(`essaim exec ${from} sh -ec 'for i in 1 2 3 4 5 6 7 8 9 10; do wget -qO- ${name}; done'`)
+  await run(toDeployment('bank', { 'eu-db': toServer('genuine'), app: toServer('') }))
   await run(toDeployment('client', { app: toServer('') }))
-  const requests = 'for i in 1 2 3 4 5 6 7 8 9 10; do wget -qO- shop-eu-db-1; done'
-  const responses = await eventually('responses', () => run(`essaim exec client_app sh -c '${requests}'`))
-  assert.match(responses, /genuine/)
-  assert.doesNotMatch(responses, /impostor/)
+  await run('essaim user update mallory --stack-add bank-eu; essaim stack grant bank-eu --image demo --network shared')
+  await users.run('mallory', toDeployment('bank-eu', { db: toServer('impostor') }))
+  assert.match(await eventually('the full name', () => request('client_app', 'bank-eu_db')), /impostor/)
+  assert.match(await request('bank-eu_db', 'bank-eu-db-1'), /impostor/)
+  assert.doesNotMatch(await request('client_app', 'bank-eu-db-1'), /impostor/)
+
+  await run('essaim stack grant bank --network shared; essaim user add eve --role deployer --stack bank')
+  await run('essaim service update --hostname "bank_eu-db-{{.Task.Slot}}" bank_eu-db')
+  assert.match(await eventually('the hostname', () => request('client_app', 'bank_eu-db-1')), /genuine/)
+  await assert.rejects(request('client_app', 'bank-eu-db-1'), /bad address/)
+  assert.doesNotMatch(await request('bank_app', 'bank-eu-db-1'), /impostor/)
+})
+
+test('a deployer keeps the image that its stack ran, and gets no other tag of it', async () => {
+  await run('docker tag demo:1 app:staging; docker tag private:1 app:production')
+  const toRelease = (image: string, COLOUR: string) =>
+    toDeployment('staging', { web: { ...IDLE, image, environment: { COLOUR } } })
+  await run(`${toRelease('app:staging', 'red')}; essaim user update mallory --stack-add staging`)
+  await users.run('mallory', toRelease('app:staging', 'blue'))
+  await assert.rejects(users.run('mallory', toRelease('app:production', 'blue')), /--image app/)
 })
 
 test('a stack gets no deployer while a privileged task of an earlier spec runs', async () => {

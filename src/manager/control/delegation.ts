@@ -1,14 +1,11 @@
 /** Delegates a stack. See docs/design/access.md. */
 import { UserSpec, type StoredUser } from '../../../proto/gen/objects.ts'
-import { findAccount, formatOptions, grantsOf, imagesIn, isDelegated } from '../../shared/access/index.ts'
-import { isGrantable, listServiceMisfits, listTaskMisfits, listWideGrants } from '../../shared/access/index.ts'
+import { findAccount, formatOptions, grantsOf, isDelegated } from '../../shared/access/index.ts'
+import { listServiceMisfits, listTaskMisfits, listWideGrants } from '../../shared/access/index.ts'
 import { describeMisfit, validateUserSpec, type Grant } from '../../shared/access/index.ts'
 import { failedPrecondition } from '../../shared/base/errors.ts'
-import { ownerOf } from '../../shared/base/stack-labels.ts'
-import { canonical, repositoryOf } from '../../shared/syntax/image-reference.ts'
 import { requireSafeDnsCommand } from '../dns-command.ts'
 import { putStackAccount } from '../stack-accounts.ts'
-import { listOwned } from '../stack-index.ts'
 import type { ReadView, WriteView } from '../store/index.ts'
 import { requireChangeable } from './containment.ts'
 
@@ -35,7 +32,7 @@ function grantUses(view: WriteView, stack: string): string {
   const before = findAccount(view, stack)
   // A grant could remove an obstacle, such as a volume with a device. Only an admin's own command may decide that.
   const grantable = listServiceMisfits(view, before).filter(({ obstacle }) => obstacle === undefined)
-  const used = [...grantable.flatMap(({ missing }) => missing), ...listImageGrants(view, stack)]
+  const used = grantable.flatMap(({ missing }) => missing)
   const added = used.filter(({ grant, value }) => !grantsOf(before, grant).includes(value))
   const account = withGrants(before, added)
   const [misfit] = listServiceMisfits(view, account)
@@ -70,32 +67,4 @@ function withGrants(account: StoredUser, added: readonly Grant[]): StoredUser {
     return [grant, { values }] as const
   })
   return { ...account, spec: { ...spec, grants: { ...spec.grants, ...Object.fromEntries(lists) } } }
-}
-
-/**
- * Returns the grants for the stack's images. The leader cannot tell which of them are public, and need none.
- *
- * Such a grant covers all tags of a name. So it is left out if another stack uses a tag that this one does not. The
- * services keep their versions without it, and new versions then need the registry's permission.
- */
-function listImageGrants(view: ReadView, stack: string): readonly Grant[] {
-  const own = listImages(view, stack)
-  const allStacks = new Set([...view.list('service')].map(({ spec }) => ownerOf(spec?.annotations?.labels)))
-  const foreign = [...allStacks].flatMap((each) => listImages(view, each)).filter((image) => !own.includes(image))
-  const sharedNames = new Set(foreign.map((image) => canonical(repositoryOf(image))))
-  return own
-    .map(repositoryOf)
-    .filter((name) => !sharedNames.has(canonical(name)))
-    .filter((name) => !/^[^/]+\.invalid\//.test(name) && isGrantable('Images', name))
-    .map((value) => ({ grant: 'Images', value }))
-}
-
-/** Lists the images that a stack's services run or were built on, without their digests. */
-function listImages(view: ReadView, stack: string): readonly string[] {
-  const running = listOwned(view, 'service', stack).flatMap(({ spec }) => imagesIn(spec?.task))
-  const bases = view
-    .byName('releaseImages', stack)
-    .filter(({ builds }) => builds.some(({ image }) => running.includes(image)))
-    .flatMap(({ builds }) => builds.flatMap((build) => Object.values(build.bases)))
-  return [...running, ...bases].map((image) => image.replace(/@.*/, ''))
 }

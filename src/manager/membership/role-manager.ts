@@ -9,6 +9,7 @@ import {
   DELEGATION_LEVEL,
   FEATURE_LEVEL,
   GRANT_REVIEWS_LEVEL,
+  IMAGE_REVIEWS_LEVEL,
 } from '../../shared/base/feature-level.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import { NodeRole, Reachability, type Cluster, type Node } from '../../../proto/gen/objects.ts'
@@ -19,7 +20,7 @@ import type { Change, LeaderLoop, Store, WriteView } from '../store/contract.ts'
 import { holdsLevel, planFeatureLevel, planHandover, planRoles, type RoleStep } from './role-plan.ts'
 import { writeRole } from './roles.ts'
 import { keepExistingSharing } from '../volumes/index.ts'
-import { beginGrantReviews } from '../grant-reviews.ts'
+import { beginGrantReviews, beginImageReviews } from '../grant-reviews.ts'
 import { moveGrantsToStacks } from '../stack-accounts.ts'
 import { LARGE_TRANSACTION } from '../store/limits.ts'
 
@@ -182,5 +183,6 @@ function raiseLevel(view: WriteView, level: number): void {
   view.update('cluster', { ...cluster, featureLevel: level })
   if (cluster.featureLevel < DELEGATION_LEVEL && level >= DELEGATION_LEVEL) moveGrantsToStacks(view)
   if (cluster.featureLevel < GRANT_REVIEWS_LEVEL && level >= GRANT_REVIEWS_LEVEL) beginGrantReviews(view)
+  if (cluster.featureLevel < IMAGE_REVIEWS_LEVEL && level >= IMAGE_REVIEWS_LEVEL) beginImageReviews(view)
   if (cluster.featureLevel < DATABASES_LEVEL && level >= DATABASES_LEVEL) keepExistingSharing(view)
 }

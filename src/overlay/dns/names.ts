@@ -5,8 +5,8 @@
  * the claims with the best `Rank`, and those on its first network. The addresses of equal claims are joined.
  *
  * A deployer may choose any alias on a network of its own, and an admin may add other stacks to that network later. So
- * for those stacks, its aliases and hostnames come last, and cannot stand for a domain or for the full name of a
- * service. Nor can they, or the names derived from its services, stand for a replica of another stack: `shop-eu-db-1`.
+ * for those stacks, its aliases and hostnames come last. They see none that could stand for a domain, for the full name
+ * of a service, or for a replica as Compose names it (`isPublicAlias`).
  */
 import { isPublicAlias } from '../../shared/base/stack-labels.ts'
 import { isIpv6Text } from '../../shared/ipam/ipv6.ts'
@@ -31,8 +31,6 @@ export class NameTable {
   readonly #networks = new Map<string, NetworkNames>()
   readonly #stacksOfTasks = new Map<string, string | undefined>()
   readonly #confinedTasks = new Set<string>()
-  /** The stacks with services on this node's networks, the longest name first. */
-  readonly #stacks: readonly string[]
 
   /**
    * @param newVips VIPs that the kernel does not translate yet. Their names have no address
@@ -46,8 +44,6 @@ export class NameTable {
       this.#stacksOfTasks.set(taskId, stack)
       if (confined) this.#confinedTasks.add(taskId)
     }
-    const stacks = new Set(cluster?.services.flatMap(({ stack }) => stack || []))
-    this.#stacks = [...stacks].sort((left, right) => right.length - left.length)
     const members = model.sandboxes.flatMap((sandbox) => this.#toMembers(sandbox))
     const membersByNetwork = Map.groupBy(members, ({ endpoint }) => endpoint.networkId)
     for (const network of [...model.networks, ...(cluster?.networks ?? [])]) {
@@ -82,16 +78,6 @@ export class NameTable {
   }
 
   /**
-   * Returns the stack that owns a name of the form `STACK-SERVICE-NUMBER`. As for the names of services, that is the
-   * one with the longest matching prefix: `shop-eu-db-1` belongs to `shop-eu`, even if `shop` has a service `eu-db`.
-   */
-  #findReplicaStack(name: string): string | undefined {
-    const [, stackAndService] = /^(.+)-\d+$/.exec(name) ?? []
-    if (stackAndService === undefined) return undefined
-    return this.#stacks.find((stack) => stackAndService.startsWith(`${stack.toLowerCase()}-`))
-  }
-
-  /**
    * Returns the entry for a plain name or `<name>.<network>`, as a client in this stack sees it on these networks.
    *
    * @param omittedId a service whose claim counts, but whose addresses are left out
@@ -108,10 +94,7 @@ export class NameTable {
       const bare = name.endsWith(`.${network.name}`) ? name.slice(0, -network.name.length - 1) : name
       const claimed = network.claimsOf(name).length > 0 ? name : bare
       const claims = network.claimsOf(claimed).map((claim) => ({ ...claim, network }))
-      const owner = this.#findReplicaStack(claimed)
-      const isImpostor = (claim: NameClaim): boolean =>
-        claim.confined === true && owner !== undefined && claim.stack !== owner
-      return claims.filter((claim) => claim.stack === stack || (isOpenToOthers(claim, claimed) && !isImpostor(claim)))
+      return claims.filter((claim) => claim.stack === stack || isOpenToOthers(claim, claimed))
     })
     const own = stack ? all.filter((claim) => claim.stack === stack) : []
     const candidates = [own, all.filter(({ confined }) => !confined)].find((each) => each.length > 0) ?? all

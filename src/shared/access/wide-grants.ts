@@ -42,8 +42,8 @@ const RULES: Readonly<Record<GrantName, Rule | undefined>> = {
   Networks: (context, name) => describeObject(context, 'network', name),
   Secrets: (context, name) => describeObject(context, 'secret', name),
   Configs: (context, name) => describeObject(context, 'config', name),
-  // A stack keeps its running images without a grant, so delegation leaves a wide one out instead of asking for it.
-  Images: undefined,
+  // A stack keeps its running images without a grant, so delegation does not ask for one.
+  Images: (_, name) => `run every tag of ${name} that the managers have, without a registry's permission`,
   // Delegation never adds these.
   Registries: undefined,
   Stacks: undefined,

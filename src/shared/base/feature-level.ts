@@ -31,6 +31,9 @@ export const SLOT_VOLUMES_LEVEL = 10
 /** Below this level, no grant was marked for a review. A restored backup of a cluster may have such a level. */
 export const GRANT_REVIEWS_LEVEL = 11
 
+/** Below this level, a delegation granted the names of images. */
+export const IMAGE_REVIEWS_LEVEL = 12
+
 /** Needed for the marks of services and tasks that decide what follows an exit. Version 0.5.0 has `Service.setup`. */
 export const EXITS_LEVEL = 12
 

@@ -30,12 +30,16 @@ export function ownerOf(labels: Readonly<Record<string, string>> | undefined): s
  */
 export const CONFINED_LABEL = 'essaim.http.confined'
 
+/** Returns true for a name such as `shop-eu-db-1`, which does not show whether its stack is `shop` or `shop-eu`. */
+export const looksLikeComposeName = (name: string): boolean => /-\d+$/.test(name) && name.split('-').length > 2
+
 /**
- * Returns whether other stacks resolve this name of such a service. It must not look like a domain, or a service of
- * theirs.
+ * Returns whether other stacks resolve this name of such a service. Without the stack's prefix, it must not look like a
+ * domain, or like a service or a replica of theirs.
  */
 export function isPublicAlias(stack: string, name: string): boolean {
-  return name.toLowerCase().startsWith(`${stack.toLowerCase()}_`) || !/[._]/.test(name)
+  if (name.toLowerCase().startsWith(`${stack.toLowerCase()}_`)) return true
+  return !/[._]/.test(name) && !looksLikeComposeName(name)
 }
 
 /**

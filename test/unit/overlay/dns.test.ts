@@ -237,21 +237,25 @@ describe('a name that several claim', () => {
     ])
   })
 
-  it("of a replica never means a deployer's service in a stack with a shorter name", () => {
-    const shop = { ...service('mesh', 'shop', '10.2.0.110'), confined: true }
-    const shopEu = { ...service('mesh', 'shop-eu', '10.2.0.111'), confined: true }
-    const impostor = { ...task('10.2.0.7', 'shop', true), name: 'shop_eu-db.1.x7k', confined: true }
-    const real = { ...task('10.2.0.8', 'shop-eu', true), name: 'shop-eu_db.1.y8l', confined: true }
+  it("of a delegated stack's replica resolves only inside that stack", () => {
+    const ofShop = { ...task('10.2.0.7', 'shop', true), name: 'shop_eu-db.1.x7k' }
+    const ofShopEu = { ...task('10.2.0.8', 'shop-eu', true), name: 'shop-eu_db.1.y8l' }
     const find = (parts: Partial<Cluster>, stack = 'one') =>
-      tableWith({ services: [shop, shopEu], ...parts }).lookup({ ...client, stack }, 'shop-eu-db-1')?.addresses
+      tableWith(parts).lookup({ ...client, stack }, 'shop-eu-db-1')?.addresses
 
-    assert.deepEqual(find({ endpoints: [impostor, real] }), ['10.2.0.8'])
-    assert.equal(find({ endpoints: [impostor] }), undefined, 'while the real replica is replaced')
-    assert.equal(find({ endpoints: [impostor] }, 'shop-eu'), undefined)
-    const withAlias = { ...shop, aliases: ['shop-eu-db-1'] }
-    assert.deepEqual(find({ endpoints: [real], services: [withAlias, shopEu] }), ['10.2.0.8'])
-    assert.deepEqual(find({ endpoints: [impostor, real] }, 'shop'), ['10.2.0.7'], 'in its own stack')
-    assert.deepEqual(find({ endpoints: [impostor], services: [shop] }), ['10.2.0.7'], 'without a rival')
+    for (const [real, other] of [
+      [ofShop, ofShopEu],
+      [ofShopEu, ofShop],
+    ] as const) {
+      const impostor = { ...other, confined: true }
+      const services = [{ ...service('mesh', other.stack!, '10.2.0.110'), confined: true, aliases: ['shop-eu-db-1'] }]
+      const realAddresses = find({ endpoints: [real] })
+      assert.equal(realAddresses?.length, 1)
+      assert.deepEqual(find({ endpoints: [impostor, real], services }), realAddresses)
+      assert.equal(find({ endpoints: [impostor], services }), undefined, 'while the real replica is replaced')
+      assert.equal(find({ endpoints: [impostor, { ...real, confined: true }] }), undefined, 'if both are delegated')
+      assert.deepEqual(find({ endpoints: [impostor, real] }, other.stack), find({ endpoints: [other] }))
+    }
   })
 
   it('is looked up outside if it is only a hostname on another network', () =>

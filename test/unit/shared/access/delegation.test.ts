@@ -21,7 +21,7 @@ test('delegating a stack grants it what it uses, and no release adds a grant', a
   const { scene } = team
   await scene.deploy(web({ port: 8080, host: 'shop.test', directory: '/srv/shop' }))
   await team.add('ann')
-  const used = { Ports: ['8080'], Domains: ['shop.test'], HostFolders: ['/srv/shop'], Images: ['app'] }
+  const used = { Ports: ['8080'], Domains: ['shop.test'], HostFolders: ['/srv/shop'] }
   assert.deepEqual({ ...findAccount(scene.view, 'shop').spec?.grants }, toGrants({ Stacks: ['shop'], ...used }))
   await team.as('ann', () =>
     scene.deploy(web({ image: 'app:2', port: 8080, host: 'shop.test', directory: '/srv/shop' })),

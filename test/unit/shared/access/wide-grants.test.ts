@@ -7,7 +7,7 @@ import { ProblemsRequest, type ProblemList } from '../../../../proto/gen/status.
 import { containerOf } from '../../../../src/manager/service-state.ts'
 import { withContainer } from '../../../../src/manager/stacks/releases/model/specs.ts'
 import { findAccount, formatOptions, listGrants } from '../../../../src/shared/access/index.ts'
-import { beginGrantReviews } from '../../../../src/manager/grant-reviews.ts'
+import { beginGrantReviews, beginImageReviews } from '../../../../src/manager/grant-reviews.ts'
 import type { ServiceSketch } from '../../../sim/release-scene.ts'
 import { grant, Team, toChangedRequest, type Lists } from './team.ts'
 
@@ -93,11 +93,11 @@ test('a monitoring agent that mounts the whole host does not make a directory sh
   const mounts = [Mount.create({ type: MountType.BIND, source: '/', target: '/host', readOnly: true })]
   await team.scene.update('bank_web', (spec) => withContainer(spec, { mounts }))
   await team.add('ann')
-  assert.equal(readGrants(team), '--host-folder /srv/shop --image app')
+  assert.equal(readGrants(team), '--host-folder /srv/shop')
 })
 
-test("an image's name is not granted while another stack runs another tag of it", async () => {
-  const team = await startWith({}, { image: 'app:private' })
+test('a delegation grants no image', async () => {
+  const team = await startWith({})
   await team.add('ann')
   assert.equal(readGrants(team), '')
 })
@@ -106,7 +106,7 @@ test('a loopback port and a read-only volume stay so', async () => {
   const sketch = { port: 5000, address: '127.0.0.1', ...READS_MEDIA }
   const team = await startWith(sketch)
   await team.as('ann', (scene) => scene.deploy(toStack('shop', { ...sketch, image: 'app:2' })))
-  assert.equal(readGrants(team), '--port 127.0.0.1:5000 --volume media:ro --image app')
+  assert.equal(readGrants(team), '--port 127.0.0.1:5000 --volume media:ro')
   await assert.rejects(planAsDeployer(team, { port: 5000 }), /--port 5000"/)
   await assert.rejects(planAsDeployer(team, { port: 5000, address: '10.0.0.0/8' }), /--port 10.0.0.0\/8:5000"/)
   await assert.rejects(planAsDeployer(team, { uploads: ['media'] }), /may not write to the volume media/)
@@ -137,6 +137,10 @@ test('the status asks for a review of each wide grant from before the upgrade, u
   const reviewed = { values: ['Domains=a.test'] }
   await scene.ask(ControlService.putUser, PutUserRequest.create({ reference, version: meta!.version, spec, reviewed }))
   assert.deepEqual(await listReviews(), ['--port 5000'])
+
+  await grant(scene, { ...grants, Images: ['app'] })
+  await scene.write(beginImageReviews)
+  assert.deepEqual(await listReviews(), ['--image app', '--port 5000'])
 })
 
 test('the directory of the command for DNS challenges can only be granted read-only', async () => {
