@@ -43,6 +43,11 @@ export interface FileStoreOptions {
   readonly quotaBytes?: number
 }
 
+interface StoredTree {
+  readonly name: string
+  readonly usedMs: number
+}
+
 const QUOTA_BYTES = 10 * 2 ** 30
 /** Every file takes at least one block, so the quota also limits the number of objects. */
 const BLOCK_BYTES = 4_096
@@ -90,12 +95,17 @@ export class FileStore {
   }
 
   /**
-   * Lets `deleteIdle` take these trees, because their releases have ended. A tree that was used since this time stays.
+   * Lets these trees be evicted when space is short, because their releases have ended. Replaces the previous list.
+   *
+   * An upload comes before its release, so the leader may call a tree spare that a client has just sent again. A tree
+   * is therefore not spare if it was used since `sinceMs`, or since an earlier call made it spare.
+   *
+   * @param stacks those that have releases. The same tree in any other stack is waiting for its first release
    */
-  async release(trees: readonly string[], sinceMs: number): Promise<void> {
-    if (trees.length === 0) return
-    const released = new Set(trees)
-    for (const name of await namesIn(this.#options.root)) await this.#named(name).release(released, sinceMs)
+  async release(trees: readonly string[], sinceMs: number, stacks: readonly string[]): Promise<void> {
+    const known = new Set(stacks.map(toDirectoryName))
+    for (const name of await namesIn(this.#options.root))
+      await this.#named(name).release(new Set(known.has(name) ? trees : []), sinceMs)
   }
 
   /** Removes the trees of one stack that no release needs. Returns false if no stack has any. */
@@ -103,7 +113,7 @@ export class FileStore {
     for (const name of await namesIn(this.#options.root)) {
       const files = this.#named(name)
       if (!(await files.hasIdleTrees())) continue
-      await files.collect(IN_USE_MS)
+      await files.evictIdle()
       return true
     }
     return false
@@ -129,6 +139,10 @@ export class StackFiles implements ObjectSource, StoredObjects {
   readonly #complete = new Map<string, Totals>()
   /** The temporary files of running uploads. */
   readonly #arriving = new Set<string>()
+  /** The trees that may be evicted although they were used recently. */
+  #spare = new Set<string>()
+  /** The trees that were used while they were spare, until the leader stops calling them spare. */
+  #reused = new Set<string>()
   /** Undefined until the objects have been counted. */
   #usedBytes: number | undefined
 
@@ -149,7 +163,7 @@ export class StackFiles implements ObjectSource, StoredObjects {
       const missing = await this.#survey(tree)
       const bytes = missing.values().reduce((sum, size) => sum + toBlocks(size), 0)
       // Refuse now, before the client sends data that cannot be stored.
-      if (bytes > 0 && !(await this.#hasRoom(bytes))) await this.collect(IN_USE_MS)
+      if (bytes > 0 && !(await this.#hasRoom(bytes))) await this.evictIdle()
       if (bytes > 0) await this.#requireRoom(bytes)
       return missing.keys().take(MAX_PACK_OBJECTS).toArray()
     } catch (error) {
@@ -185,8 +199,25 @@ export class StackFiles implements ObjectSource, StoredObjects {
 
   /** Removes the trees that were not used for this time, and all objects that no other tree has. */
   collect(unusedMs: number): Promise<void> {
+    return this.#remove((tree) => this.#isUnused(tree, unusedMs))
+  }
+
+  /** Makes room by removing the trees that no release needs. */
+  evictIdle(): Promise<void> {
+    return this.#remove((tree) => this.#isIdle(tree))
+  }
+
+  #isUnused({ usedMs }: StoredTree, unusedMs: number): boolean {
+    return usedMs <= this.#options.clock.wallMs() - unusedMs
+  }
+
+  #isIdle(tree: StoredTree): boolean {
+    return this.#spare.has(`sha256:${tree.name}`) || this.#isUnused(tree, IN_USE_MS)
+  }
+
+  #remove(isObsolete: (tree: StoredTree) => boolean): Promise<void> {
     return this.#queue.run(async () => {
-      const trees = await this.#removeTrees(unusedMs)
+      const trees = await this.#removeTrees(isObsolete)
       if (trees === undefined) return
       const needed = await this.#reachable(trees)
       this.#complete.clear()
@@ -199,18 +230,18 @@ export class StackFiles implements ObjectSource, StoredObjects {
 
   /** See `FileStore.release`. */
   async release(trees: ReadonlySet<string>, sinceMs: number): Promise<void> {
-    const idleMs = this.#options.clock.wallMs() - IN_USE_MS - 1
-    for (const { name, usedMs } of await this.#listTrees())
-      if (trees.has(`sha256:${name}`) && usedMs > idleMs && usedMs < sinceMs)
-        utimesSync(join(this.#directory, 'trees', name), new Date(idleMs), new Date(idleMs))
+    const stored = trees.size === 0 ? [] : await this.#listTrees()
+    const unused = stored.filter(({ usedMs }) => usedMs < sinceMs).map(({ name }) => `sha256:${name}`)
+    this.#reused = this.#reused.intersection(trees)
+    this.#spare = trees.intersection(new Set(unused)).difference(this.#reused)
   }
 
   async hasIdleTrees(): Promise<boolean> {
-    return (await this.#listTrees()).some(({ usedMs }) => usedMs <= this.#options.clock.wallMs() - IN_USE_MS)
+    return (await this.#listTrees()).some((tree) => this.#isIdle(tree))
   }
 
   /** Returns the most recently used first. */
-  async #listTrees(): Promise<readonly { readonly name: string; readonly usedMs: number }[]> {
+  async #listTrees(): Promise<readonly StoredTree[]> {
     const directory = join(this.#directory, 'trees')
     const trees = (await namesIn(directory)).flatMap((name) => {
       const stats = statSync(join(directory, name), { throwIfNoEntry: false })
@@ -220,11 +251,11 @@ export class StackFiles implements ObjectSource, StoredObjects {
   }
 
   /** Returns the trees that stay, or undefined if all do. */
-  async #removeTrees(unusedMs: number): Promise<readonly string[] | undefined> {
+  async #removeTrees(isObsolete: (tree: StoredTree) => boolean): Promise<readonly string[] | undefined> {
     const directory = join(this.#directory, 'trees')
     const trees = await this.#listTrees()
-    const kept = trees.filter(({ usedMs }) => usedMs > this.#options.clock.wallMs() - unusedMs).slice(0, MAX_TREES)
-    for (const { name } of trees.slice(kept.length)) rmSync(join(directory, name))
+    const kept = trees.filter((tree) => !isObsolete(tree)).slice(0, MAX_TREES)
+    for (const { name } of new Set(trees).difference(new Set(kept))) rmSync(join(directory, name))
     return kept.length === trees.length && kept.length > 0 ? undefined : kept.map(({ name }) => `sha256:${name}`)
   }
 
@@ -249,6 +280,7 @@ export class StackFiles implements ObjectSource, StoredObjects {
     const now = new Date(readDate(this.#options.clock).latestMs)
     writeFileSync(path, '')
     utimesSync(path, now, now)
+    if (this.#spare.delete(tree)) this.#reused.add(tree)
   }
 
   /** Also removes the parts of objects that a killed process has left. */

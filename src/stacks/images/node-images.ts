@@ -131,7 +131,7 @@ export class HeldImages {
     images.protect(digests)
     this.#setSpare(order.spareImages ?? [])
     await untilDiskResponds(dataRoot)
-    await store.release(order.spareTrees ?? [], this.#listedMs)
+    await store.release(order.spareTrees ?? [], this.#listedMs, [...stacks, ...uploadScopes])
     await writeKept(dataRoot, digests)
     sendMessage(socket, {})
     // The container of an ended task may still have an image. A later order names it again.

@@ -244,6 +244,38 @@ test('the files of a removed stack go after an hour, and unused trees after two 
   assert.deepEqual(await sizesAfter(15 * 24), [undefined, undefined])
 })
 
+/** Uploads a file to the stack `old`. `keep` acts as a node whose leader calls that tree spare. */
+async function withSpareTree() {
+  const { store, time } = newStore()
+  const directory = write({ a: 'one' })
+  const { tree } = await upload(store.of('old'), directory)
+  const keep = async (stacks: readonly string[]): Promise<void> => {
+    time.nowMs += 1_000
+    await store.release([tree], time.nowMs, stacks)
+    await store.collect(stacks)
+  }
+  return { store, directory, tree, keep }
+}
+
+test('the upload of a first release stays, although the same files of another stack are spare', async () => {
+  const { store, directory, tree, keep } = await withSpareTree()
+  await upload(store.of('new'), directory)
+  await keep(['old'])
+  assert.equal(store.of('new').sizeOf(digestOf('one')), 3)
+  assert.deepEqual([await store.deleteIdle(), await store.deleteIdle()], [true, false])
+  assert.deepEqual([await store.of('old').has(tree), await store.of('new').has(tree)], [false, true])
+})
+
+test('a spare tree that is uploaded again stays, even on a full disk or if its stack is removed', async () => {
+  const { store, directory, tree, keep } = await withSpareTree()
+  await keep(['old'])
+  await upload(store.of('old'), directory)
+  await keep(['old'])
+  assert.equal(await store.deleteIdle(), false)
+  await keep([])
+  assert.equal(await store.of('old').has(tree), true)
+})
+
 test('a context leaves out what .dockerignore names, and the files of build secrets', async () => {
   const kept = { 'src/a.js': '1', 'docs/keep.md': '2' }
   const path = write({ ...kept, 'docs/other.md': '3', 'node_modules/x/y': '4', 'src/a.log': '5', token: '6' })
