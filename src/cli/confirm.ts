@@ -3,6 +3,7 @@ import { createInterface, promises } from 'node:readline'
 import { Writable } from 'node:stream'
 import type { Cli } from './command.ts'
 import { contextInUse, DEFAULT_CONTEXT } from './context/store.ts'
+import { withCursor } from './output/terminal-guard.ts'
 
 /** Returns the context and its address: `prod (tcp://192.0.2.11:2376)`. */
 export function describeCluster(cli: Cli): string {
@@ -33,7 +34,11 @@ export async function ask({ stdin, stdout }: Cli, question: string, hidden: bool
   stdout.write(question)
   // readline echoes the input to its output stream. Discarding that output hides the password.
   const nowhere = new Writable({ write: (_chunk, _encoding, done) => done() })
-  const reader = promises.createInterface({ input: stdin, output: hidden ? nowhere : stdout, terminal: true })
+  const reader = promises.createInterface({
+    input: stdin,
+    output: hidden ? nowhere : withCursor(stdout),
+    terminal: true,
+  })
   try {
     return await reader.question('')
   } finally {

@@ -14,6 +14,7 @@ import { worksOnAnyManager } from './failover.ts'
 import { toFlag, parseFlags, shown } from './flags/index.ts'
 import { FLAG_STATUS, formatHelp, locate, readCommandLine, usageHint, type Located } from './flags/locate.ts'
 import { GROUPS, loadGroups, sectionsOf, UNSUPPORTED } from './groups.ts'
+import { guardTerminal } from './output/terminal-guard.ts'
 import { VERSION } from './version.ts'
 import { withWaitingLines } from './waiting.ts'
 
@@ -259,6 +260,8 @@ function endWithReader(error: NodeJS.ErrnoException): void {
   throw error
 }
 
+guardTerminal(process.stdout)
+guardTerminal(process.stderr)
 process.stdout.on('error', endWithReader)
 
 // Such as the error of a stream that nobody reads any more. `--debug` prints its stack trace.

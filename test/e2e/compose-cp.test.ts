@@ -98,6 +98,27 @@ test('the files of a service that has ended can be read', async () => {
   assert.equal(await run('essaim compose cp report:/report - | tar -xO'), 'done')
 })
 
+test('a viewer is told why it may not copy', async () => {
+  await users.add('vera', '--role viewer --stack shop')
+  for (const args of ['app.ini app:/data', 'app:/data/app.ini .', '-L app:/data/app.ini .']) {
+    const { status, stderr } = await users.try('vera', `essaim compose cp ${args}`)
+    assert.equal(status, 1)
+    assert.match(stderr, /Error response from daemon: .*vera/)
+  }
+})
+
+test('essaim cp gives the same files as docker cp', async () => {
+  const make = 'mkdir -p /t/sub; cd /t; echo x >sub/é; ln sub/é hard; ln -s sub link; chmod 550 sub; chmod 751 hard'
+  await run(`docker exec shop-app-1 sh -c '${make}'`)
+  const copies = ['/t .', '/t new', '/t/. contents', '/t/link .', '/t/hard file', '/t/sub/ new', '/t/link new/sub -L']
+  const copyWith = (client: string): Promise<string> =>
+    run(`mkdir by-${client}; cd by-${client}
+      ${copies.map((args) => `${client} cp shop-app-1:${args}`).join('\n')}
+      find . -printf '%p %y %m %n %l\\n' | sort; find . -type f -printf '%p %s %Ts\\n' | sort`)
+  assert.equal(await copyWith('essaim'), await copyWith('docker'))
+  await run('essaim cp shop-app-1:/ whole; test -f whole/t/hard')
+})
+
 test('after down, only the files in volumes can be edited', async () => {
   await run('essaim compose down')
   await edit('good-5')

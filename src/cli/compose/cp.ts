@@ -88,7 +88,9 @@ function outlivesContainer({ Type, Name = '' }: Mount): boolean {
 }
 
 /** Refuses a target that is read-only, or where the service would never see the files. */
-function requireWritable({ service, remote }: Copy, { Mounts }: ContainerInspect, isTemporary: boolean): void {
+function requireWritable({ service, remote }: Copy, { Mounts }: Partial<ContainerInspect>, isTemporary: boolean): void {
+  // A user who may only view the stack sees no mounts. The cluster refuses the copy, and says why.
+  if (Mounts === undefined) return
   const mount = findMount(Mounts, remote)
   if (mount?.RW === false) {
     const advice = 'if it comes from your project, edit it there and run "essaim compose up -d"'

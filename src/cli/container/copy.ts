@@ -1,26 +1,23 @@
 /**
- * The command `cp`, which copies files between a container and this machine, with the archive API. The local tar
- * program unpacks, with options that it has on every system. Follows docker/cli, cli/command/container/cp.go.
+ * The command `cp`, which copies files between a container and this machine, with the archive API.
+ * Follows docker/cli, cli/command/container/cp.go.
  */
-import { spawn } from 'node:child_process'
-import { once } from 'node:events'
-import { chmodSync, lstatSync, mkdirSync, mkdtempSync, realpathSync, renameSync, rmSync, statSync } from 'node:fs'
+import { lstatSync, realpathSync, statSync } from 'node:fs'
 import { basename, dirname, isAbsolute, join, posix, resolve, sep } from 'node:path'
-import type { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
-import { failedPrecondition, hasClass, ignoreErrno, invalidArgument } from '../../shared/base/errors.ts'
+import { failedPrecondition, hasClass, invalidArgument } from '../../shared/base/errors.ts'
 import type { EngineClient } from '../client.ts'
 import type { CommandSpec, ExitStatus, Cli } from '../command.ts'
+import { isPlainName } from '../local-paths.ts'
 import { humanSize } from '../output/units.ts'
 import { listTree, packTar, type PackedFile } from '../tar.ts'
+import { unpack } from './unpack.ts'
 
 /** The bits of Go's os.FileMode for a directory and for a symbolic link. */
 const MODE_DIR = 0x8000_0000
 const MODE_SYMLINK = 0x0800_0000
 
 interface PathStat {
-  readonly name: string
-  readonly size: number
   readonly mode: number
   readonly linkTarget: string
 }
@@ -87,6 +84,11 @@ async function containerStat(client: EngineClient, container: string, path: stri
     response.resume()
     return parseStat(response.headers['x-docker-container-path-stat'])
   } catch (error) {
+    // A response to HEAD has no message. GET is refused too, and says why.
+    if (hasClass(error, 'permission-denied')) {
+      const response = await client.raw('GET', archivePath(container), { query: { path } })
+      response.destroy()
+    }
     if (!hasClass(error, 'not-found')) throw error
     // A 404 for HEAD has no message, so the path or the container may be missing. This call throws if it is the
     // container.
@@ -96,24 +98,8 @@ async function containerStat(client: EngineClient, container: string, path: stri
 }
 
 /**
- * Runs tar.
- * @throws failed-precondition with tar's error output
- */
-async function tar(args: readonly string[], io: { readonly input?: Readable }): Promise<void> {
-  const child = spawn('tar', args, { stdio: ['pipe', 'ignore', 'pipe'] })
-  let errorText = ''
-  child.stderr.setEncoding('utf8').on('data', (text: string) => (errorText += text))
-  const closed = once(child, 'close') as Promise<[number | null]>
-  // If tar ends early, the pipe breaks. tar's own error output says why.
-  if (io.input === undefined) child.stdin.end()
-  else await pipeline(io.input, child.stdin).catch(ignoreErrno('EPIPE'))
-  const [status] = await closed
-  if (status !== 0) throw failedPrecondition('tar', errorText.trim() === '' ? 'tar failed' : errorText.trim())
-}
-
-/**
  * Copies a path of a container to this machine, or as an archive to standard output if the target is `-`.
- * @throws failed-precondition `cp`, `tar`
+ * @throws failed-precondition `cp`; the errors of `unpack`
  */
 export async function copyOut(
   cli: Cli,
@@ -125,7 +111,7 @@ export async function copyOut(
   const client = cli.client()
   const source = how.followLink ? await followed(client, container, path) : path
   const response = await client.raw('GET', archivePath(container), {
-    // The archive of `/` has no top directory, which `unpackDirectory` needs. So ask for `/.`, whose archive has one.
+    // The archive of `/` has no top directory, which `unpack` needs. So ask for `/.`, whose archive has one.
     query: { path: target !== '-' && posix.join('/', source) === '/' ? '/.' : source },
     signal: cli.signal,
   })
@@ -134,15 +120,13 @@ export async function copyOut(
     await pipeline(response, cli.stdout, { end: false })
     return 0
   }
-  const stat = parseStat(response.headers['x-docker-container-path-stat'])
-  const owner = how.archive ? '--same-owner' : '--no-same-owner'
-  try {
-    if (isDirectory(stat)) await unpackDirectory(response, stat, source, target, owner)
-    else await unpackFile(response, stat, target, owner)
-  } finally {
-    response.destroy()
-  }
-  report(cli, how, stat.size, resolve(target))
+  const bytes = await unpack(response, {
+    target,
+    placeTop: (isTree) => (isTree ? placeDirectory(path, target) : placeFile(path, target)),
+    setsOwners: how.archive,
+    warn: (text) => void cli.stderr.write(`WARNING: ${text}\n`),
+  })
+  report(cli, how, bytes, resolve(target))
   return 0
 }
 
@@ -167,43 +151,37 @@ function checkParent(target: string): void {
     throw failedPrecondition('cp', `invalid output path: directory ${JSON.stringify(parent)} does not exist`)
 }
 
-async function unpackDirectory(
-  archive: Readable,
-  stat: PathStat,
-  source: string,
-  target: string,
-  owner: string,
-): Promise<void> {
+/** A source that ends in `/.` stands for the contents of a directory, and so does the root, which has no name. */
+const meansContents = (source: string): boolean => endsInDot(source) || posix.join('/', source) === '/'
+
+/** Names the copy after the user's argument, because the engine could report any name. */
+function joinSourceName(directory: string, source: string): string {
+  const name = posix.basename(posix.join('/', source))
+  if (!isPlainName(name))
+    throw failedPrecondition('cp', `${name} is not a valid name on this system; add another one to the target`)
+  return join(directory, name)
+}
+
+function placeDirectory(source: string, target: string): string {
   const kind = localKind(target)
   if (kind === 'file') throw failedPrecondition('cp', 'cannot copy directory')
   checkParent(target)
-  // Copy a directory into an existing target directory, unless the source ends in `/.`, which means only its contents.
-  const into = kind === 'directory' && !endsInDot(source) ? join(target, basename(stat.name)) : target
+  if (kind === 'nothing' || meansContents(source)) return target
+  const path = joinSourceName(target, source)
   // An earlier copy may have put a link there, which would let the container choose where its files go.
-  if (into !== target && lstatSync(into, { throwIfNoEntry: false })?.isSymbolicLink())
-    throw failedPrecondition('cp', `cannot overwrite the link ${into} with a directory`)
-  const made = localKind(into) === 'nothing'
-  mkdirSync(into, { recursive: true })
-  await tar(['-x', '-p', owner, '--strip-components=1', '-C', into, '-f', '-'], { input: archive })
-  if (made) chmodSync(into, stat.mode & 0o777)
+  if (lstatSync(path, { throwIfNoEntry: false })?.isSymbolicLink())
+    throw failedPrecondition('cp', `cannot overwrite the link ${path} with a directory`)
+  return path
 }
 
-/** Unpacks a file into a temporary directory and renames it to the target. So the target never has partial content. */
-async function unpackFile(archive: Readable, stat: PathStat, target: string, owner: string): Promise<void> {
+function placeFile(source: string, target: string): string {
+  if (meansContents(source)) throw failedPrecondition('cp', `${source} is not a directory`)
   const kind = localKind(target)
   if (kind === 'nothing' && endsInSlash(target)) throw failedPrecondition('cp', 'destination directory does not exist')
   if (kind === 'file' && endsInSlash(target))
     throw failedPrecondition('cp', `extraction point is not a directory: ${resolve(target)}`)
   checkParent(target)
-  const into = kind === 'directory' ? join(target, stat.name) : target
-  if (localKind(into) === 'directory') throw failedPrecondition('cp', `cannot overwrite directory ${into} with a file`)
-  const temporary = mkdtempSync(join(dirname(resolve(into)), '.essaim-cp-'))
-  try {
-    await tar(['-x', '-p', owner, '-C', temporary, '-f', '-'], { input: archive })
-    renameSync(join(temporary, stat.name), into)
-  } finally {
-    rmSync(temporary, { recursive: true, force: true })
-  }
+  return kind === 'directory' ? joinSourceName(target, source) : target
 }
 
 /**

@@ -10,6 +10,7 @@ import { renderListing } from '../output/listing.ts'
 import { statsFields, STATS_COLUMNS, type StatsRow } from '../output/stats-rows.ts'
 import { readConfigFile } from '../config-file.ts'
 import { LIST_FORMAT } from '../shared-options.ts'
+import { withCursor } from '../output/terminal-guard.ts'
 
 /** Interval for drawing the table. The engine takes one sample per second. */
 const REFRESH_MS = 500
@@ -161,7 +162,7 @@ async function showLive(
   if (named) refuseFailed(failures.filter((failure) => failure !== undefined))
   while (!others.signal.aborted) {
     await delay(REFRESH_MS, undefined, { signal: cli.signal })
-    cli.stdout.write(formatFrame(render(table.rows(), cli, options)))
+    withCursor(cli.stdout).write(formatFrame(render(table.rows(), cli, options)))
   }
   return 0
 }

@@ -17,6 +17,7 @@ import { Flags } from '../parse/given-flags.ts'
 import { parsePairs } from '../values.ts'
 import { contextOfDirectory, contextOfInput, isAddress, type PackedContext } from './build-context.ts'
 import { checkReference } from '../../shared/syntax/image-reference.ts'
+import { withCursor } from '../output/terminal-guard.ts'
 
 export const build: CommandSpec = {
   name: 'build',
@@ -112,7 +113,7 @@ function sent(archive: Readable, { stdout }: Cli, quiet: boolean, compress: bool
   let shownBytes = 0
   const report = (): void => {
     shownBytes = bytes
-    if (!quiet) stdout.write(`Sending build context to daemon ${humanSize(bytes).padStart(8)}\r`)
+    if (!quiet) withCursor(stdout).write(`Sending build context to daemon ${humanSize(bytes).padStart(8)}\r`)
   }
   const counter = new Transform({
     transform(chunk: Buffer, _encoding, done) {

@@ -4,6 +4,7 @@
  */
 import { EssaimError } from '../../shared/base/errors.ts'
 import { humanSize } from './units.ts'
+import { withCursor } from './terminal-guard.ts'
 
 export interface ProgressLine {
   readonly status?: string
@@ -45,7 +46,8 @@ export async function showProgress(
         message: message.errorDetail?.message ?? message.error,
       })
     if (message.aux !== undefined) aux.push(message.aux)
-    else if (options.quiet !== true) out.write(out.isTTY ? drawn(message, lines, out.columns) : written(message))
+    else if (options.quiet !== true)
+      withCursor(out).write(out.isTTY ? drawn(message, lines, out.columns) : written(message))
   }
   return aux
 }

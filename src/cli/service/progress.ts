@@ -7,6 +7,8 @@ import { failedPrecondition } from '../../shared/base/errors.ts'
 import type { Cli } from '../command.ts'
 import type { NodeObject, ServiceObject, TaskObject } from '../swarm-types.ts'
 import { createdAtMs, finalTasks, hasFailed, slotKeyOf } from './outcome.ts'
+import { withCursor } from '../output/terminal-guard.ts'
+import { toPlainText } from '../../shared/base/safe-text.ts'
 
 /** The same interval as Docker's. */
 const POLL_MS = 200
@@ -212,7 +214,7 @@ function drawingScreen(stdout: NodeJS.WriteStream): Screen {
     const lines = [...body, ...verified]
     if (lines.join('\n') === drawn.join('\n')) return
     const up = drawn.length > 0 ? `\x1b[${drawn.length}A` : ''
-    stdout.write(`${up}${lines.map((line) => `\x1b[2K${line}\n`).join('')}`)
+    withCursor(stdout).write(`${up}${lines.map((line) => `\x1b[2K${toPlainText(line)}\n`).join('')}`)
     drawn = lines
   }
   return {

@@ -1,7 +1,6 @@
 /** Writes the directory of `essaim stack export --output`. */
 import { createReadStream } from 'node:fs'
 import { chmod, mkdir, rm, writeFile } from 'node:fs/promises'
-import { dirname, join } from 'node:path'
 import { pipeline as connect, Writable, type Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import { constants, createGunzip, createGzip } from 'node:zlib'
@@ -20,6 +19,7 @@ import { formatProject, listArchives } from '../../shared/compose/export-project
 import type { ProjectArchives } from '../../shared/compose/export-script.ts'
 import { BUILT_PREFIX } from '../../shared/releases/built-images.ts'
 import type { Cli } from '../command.ts'
+import { preparePathBelow } from '../local-paths.ts'
 import { writeOutput } from '../output-file.ts'
 import { withoutPrivileges } from './export-filter.ts'
 import { stackParams } from './options.ts'
@@ -43,7 +43,7 @@ export async function exportToDirectory(cli: Cli, stack: string, directory: stri
     const archives = await downloadArchives(cli, stack, directory, listArchives(exported))
     const { files, notes } = formatProject(stack, exported, networks, archives)
     for (const { path, content, encoding, mode } of files) {
-      const file = await preparePath(directory, path)
+      const file = preparePath(directory, path)
       await writeFile(file, content, { encoding, flag: 'wx', flush: true })
       await chmod(file, mode)
     }
@@ -101,15 +101,14 @@ function filterArchive(source: Readable, volumes: readonly string[]): Readable {
   return connect(source, createGunzip(), filter, createGzip({ level: constants.Z_BEST_SPEED }), () => undefined)
 }
 
-async function preparePath(directory: string, path: string): Promise<string> {
-  const file = join(directory, path)
-  await mkdir(dirname(file), { recursive: true })
-  return file
+function preparePath(directory: string, path: string): string {
+  const names = Buffer.from(path).toString('latin1').split('/')
+  return preparePathBelow(directory, names).toString()
 }
 
 /** A node that fails looks like a node that has sent everything, so this reads the archive back. */
 async function saveArchive(source: Readable, directory: string, path: string): Promise<void> {
-  const file = await preparePath(directory, path)
+  const file = preparePath(directory, path)
   try {
     await writeOutput(source, file)
     const discard = new Writable({ write: (_chunk, _encoding, done) => done() })

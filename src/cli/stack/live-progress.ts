@@ -9,6 +9,7 @@ import { describeRollback } from '../output/releases.ts'
 import { createPaint, formatElapsed, type Paint } from '../output/style.ts'
 import { toTerminalLine } from '../output/terminal-text.ts'
 import { hasBuildFailed, quote } from './logs.ts'
+import { withCursor } from '../output/terminal-guard.ts'
 
 const FRAME_MS = 100
 const SPINNER = '⠋⠙⠹⠸⠼⠴⠦⠧⠇⠏'
@@ -43,7 +44,7 @@ export class LiveProgress {
     this.#cli = cli
     this.#paint = createPaint(cli.stdout, cli.env)
     // A hidden cursor would stay hidden if the command is killed.
-    this.#draw = createLogUpdate(cli.stdout, { showCursor: true })
+    this.#draw = createLogUpdate(withCursor(cli.stdout), { showCursor: true })
   }
 
   show(release: Release, logLines: readonly string[]): void {

@@ -7,6 +7,7 @@ import type { Cli, CommandSpec, ExitStatus, OptionValues } from '../command.ts'
 import { renderTable } from '../output/table.ts'
 import { toTerminalLine } from '../output/terminal-text.ts'
 import { binarySize } from '../output/units.ts'
+import { withCursor } from '../output/terminal-guard.ts'
 
 /** Nodes measure every 10 s. */
 const REFRESH_MS = 5_000
@@ -44,7 +45,7 @@ async function show(cli: Cli, options: OptionValues): Promise<ExitStatus> {
     return 0
   }
   for (;;) {
-    cli.stdout.write(formatScreen(formatWarnings(usage.Warnings) + formatTop(usage, view), cli.stdout))
+    withCursor(cli.stdout).write(formatScreen(formatWarnings(usage.Warnings) + formatTop(usage, view), cli.stdout))
     await delay(REFRESH_MS, undefined, { signal: cli.signal })
     const old = usage
     usage = await read().catch((error: unknown) => ({
