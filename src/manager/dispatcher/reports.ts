@@ -113,8 +113,10 @@ export function descriptionRefusal(description: NodeDescription | undefined): Es
     if (description[field].length > MAX_NAME_LENGTH)
       return refusal(`${field} has more than ${MAX_NAME_LENGTH} characters`)
   // Clients print these texts, and a terminal would obey their escape sequences.
-  const shown = [description.hostname, description.engine?.version ?? '', ...description.networkProblems]
-  if (shown.some((text) => /\p{Cc}/u.test(text)))
+  const names = [description.hostname, description.engine?.version ?? '']
+  // A problem may quote the name of a network, which can have format characters.
+  const hasBadProblem = description.networkProblems.some((text) => /\p{Cc}/u.test(text))
+  if (hasBadProblem || names.some((name) => toPlainText(name) !== name))
     return invalidArgument('bad-description', "the node's hostname or version has a control character")
   if (NodeDescription.encode(description).pos <= MAX_DESCRIPTION_BYTES) return undefined
   return refusal(`description has more than ${MAX_DESCRIPTION_BYTES} bytes: give it fewer labels and resources`)
