@@ -32,15 +32,21 @@ const scenario = createScenario(() => cluster)
 const run = (script: string): Promise<string> => users.run('local', script)
 const findDatabaseHost = async (): Promise<TestHost> => (await runningTask(cluster, m1, 'shop_db')).host
 const readStatus = async (): Promise<string> => (await users.try('local', 'essaim status')).stdout
-const untilAlert = (text: string) =>
-  eventually(`an alert about ${text}`, async () => readFileSync(receiverLog, 'utf8').includes(text))
-const untilNoProblems = () => eventually('no problems', async () => (await listProblems(m1)).length === 0)
+const untilAlert = (pattern: RegExp) =>
+  eventually(`an alert with ${String(pattern)}`, async () => pattern.test(readFileSync(receiverLog, 'utf8')))
+const untilNoProblems = () =>
+  eventually('no problems', async () => {
+    assert.deepEqual(await listProblems(m1), [])
+    return true
+  })
 
 /** The test hosts share a kernel, so the new boot needs an id of its own. */
 async function powerOn(host: TestHost): Promise<void> {
   const path = join(host.host.stateDir, 'boot-id')
   writeFileSync(path, `${randomUUID()}\n`)
   await cluster.startAgain(host, async () => {
+    // A user namespace may mount its /proc only while some other one has no covered file.
+    await host.host.run(['mount', '--mkdir', '-t', 'proc', 'proc', '/run/uncovered-proc'])
     await host.host.run(['mount', '--bind', path, '/proc/sys/kernel/random/boot_id'])
   })
 }
@@ -68,9 +74,11 @@ scenario('a restart waits for no health, and a start that waits for it is a prob
   assert.doesNotMatch(await readStatus(), /^Stopped:/m)
   assert.match(await readStatus(), /shop_web/)
   assert.match(await run('essaim stack services shop'), /shop_web .* \(waits to start\)/)
-  await untilAlert('shop_web')
+  await untilAlert(/shop_web/)
   await run('essaim compose exec db busybox rm /sick; essaim compose up -d --wait')
   await untilNoProblems()
+  // A service has one alert at a time, so the next test's problem would only prolong this one.
+  await untilAlert(/resolved.*shop_db/)
 })
 
 scenario('a docker stop under restart: always outlasts a power cut, and then sends an alert', async () => {
@@ -79,7 +87,7 @@ scenario('a docker stop under restart: always outlasts a power cut, and then sen
   await host.host.kill()
   await powerOn(host)
   await statusSays(m1, /^stopped-after-reboot: Service shop_db is still stopped/m)
-  await untilAlert('stopped-after-reboot')
+  await untilAlert(/stopped-after-reboot/)
   assert.doesNotMatch(JSON.stringify(await listProblems(m1)), /Service shop_agent/)
   assert.match(await run('essaim stack export shop'), /restart: "unless-stopped"/)
   assert.equal(await host.docker('ps', '--quiet', '--filter', 'name=shop_db'), '')
