@@ -1,7 +1,17 @@
 /** Gives each task of a slot that is meant to run exactly one role. The rest of the decision starts from these. */
 import { TaskState, type Task } from '../../../../proto/gen/objects.ts'
+import { isFinished } from '../../../shared/service-spec/process.ts'
 import { canHalt } from '../../task-rules/stops.ts'
-import { isDead, isDrained, isLost, mayRun, newestFirst, shouldRun, stateOf } from '../../task-rules/task-life.ts'
+import {
+  createdAtMs,
+  isDead,
+  isDrained,
+  isLost,
+  mayRun,
+  newestFirst,
+  shouldRun,
+  stateOf,
+} from '../../task-rules/task-life.ts'
 import type { SlotInput } from './contract.ts'
 
 /** Each list has its newest task first. */
@@ -18,7 +28,7 @@ export interface Roles {
   readonly evicted: readonly Task[]
   /** Has failed during preparation, before its restart delay ended. It is replaced only after the delay. */
   readonly held: readonly Task[]
-  /** Waits to replace a task that can stay after all. */
+  /** Waits to replace a task that can stay after all, or that has finished its work meanwhile. */
   readonly needless: readonly Task[]
 }
 
@@ -30,7 +40,7 @@ export function assignRoles(input: SlotInput): Roles {
   for (const task of input.tasks.filter(shouldRun).sort(newestFirst)) roles[chooseRole(task, input)].push(task)
   const rank = (task: Task): number => (input.isDirty(task) ? 1 : 0)
   roles.fit.sort((left, right) => rank(left) - rank(right))
-  const needless = roles.fit.filter((task) => isNeedless(task, roles.fit, input))
+  const needless = roles.fit.filter((task) => isNeedless(task, roles.fit, input) || wouldRepeat(task, input))
   return { ...roles, needless, fit: roles.fit.filter((task) => !needless.includes(task)) }
 }
 
@@ -58,6 +68,14 @@ function chooseRole(task: Task, input: SlotInput): OwnRole {
 function isNeedless({ desiredState, predecessor }: Task, fit: readonly Task[], input: SlotInput): boolean {
   if (desiredState !== TaskState.READY || predecessor === undefined || predecessor.isMove) return false
   return fit.some((task) => task.id === predecessor.taskId && !input.isDirty(task) && !isSuperseded(task, input))
+}
+
+/** Returns true if the task waits to replace one of the current spec, which has finished since. */
+function wouldRepeat(task: Task, { tasks, isDirty }: SlotInput): boolean {
+  if (task.desiredState !== TaskState.READY || task.stop !== undefined) return false
+  const old = tasks.find(({ id }) => id === task.predecessor?.taskId)
+  if (old === undefined || !isFinished(old) || old.runsAgain === true || isDirty(old)) return false
+  return createdAtMs(task) < (old.status?.appliedAtMs ?? 0)
 }
 
 /**

@@ -154,6 +154,26 @@ test('an ended replica stays ended through a drain, a new constraint and the rem
   assert.deepEqual(await listRuns(scene), ['app:1', 'app:1'])
 })
 
+test('an import that finishes while a drain prepares its replacement does not run again', async () => {
+  const scene = await ReleaseScene.start()
+  await scene.deploy(stack('app:1', { runsMs: 60_000 }))
+  const [{ worker, taskId } = assert.fail()] = scene.running('shop_setup')
+  for (const each of scene.cluster.workers) each.prepareMs = 70_000
+  await scene.write((view) => {
+    const node = view.get('node', worker.nodeId)!
+    view.update('node', { ...node, spec: { ...node.spec!, availability: NodeAvailability.DRAIN } })
+  })
+  await scene.run(2_000)
+  assert.equal(scene.tasks('shop_setup').length, 2)
+  await scene.run(180_000)
+  assert.equal(scene.view.get('task', taskId)?.status?.state, TaskState.COMPLETE)
+  assert.deepEqual(await listRuns(scene), ['app:1'])
+
+  for (const each of scene.cluster.workers) each.prepareMs = 20
+  await act(scene, 'start')
+  assert.deepEqual(await listRuns(scene), ['app:1', 'app:1'])
+})
+
 test('a replica that finishes just when its node prepares a reboot does not run again', async () => {
   const scene = await withSetup()
   const { taskId, worker } = listStarts(scene)[0]!
