@@ -7,6 +7,7 @@ import { TestUsers } from '../kit/users.ts'
 let cluster: TestCluster
 let users: TestUsers
 let directory: string
+let slowRunId: string
 
 const admin = (script: string): Promise<string> => users.run('local', script)
 
@@ -37,6 +38,8 @@ before(async () => {
   const services = { web: { ...service, volumes: [`${directory}:/host`] }, cache: service }
   users.write('project/compose.yaml', JSON.stringify({ name: 'shop', services }))
   await users.run('thief', 'cd project; essaim compose up -d; essaim compose run -d web; essaim compose run -d cache')
+  const slowRun = await cluster.host('w1').docker('ps', '--format', '{{.Names}}', '--filter', 'name=shop_cache.run')
+  slowRunId = slowRun.replace('shop_cache.run.', '')
   await users.run('ann', 'cd project; essaim compose run -d web; essaim compose run -d cache')
 })
 after(async () => {
@@ -46,6 +49,8 @@ after(async () => {
 
 test('the commands of a removed user end, and stay in the list as failures', async () => {
   assert.equal(await listRunning(), 'shop_cache shop_cache.run shop_cache.run shop_web shop_web.run shop_web.run')
+  // One of them is stopping already, and has a day for that.
+  assert.equal((await cluster.host('m1').api('POST', `/runs/${slowRunId}/stop?t=86400`)).status, 204)
   await admin('essaim user rm thief')
   await eventually(
     'the end of two commands',
@@ -62,7 +67,13 @@ test('revoke names the tasks that need the grant, asks, and returns when they ha
   assert.equal(unconfirmed.status, 1)
   assert.match(unconfirmed.stderr, /shop_web is stopped:\n +shop_web\.1\.[^]*shop_web\.run\.[^]*Nothing was revoked/)
   assert.doesNotMatch(unconfirmed.stderr, /shop_cache/)
+  // This stop alone would take an hour.
+  const stopping = users.try('ann', 'docker stop shop-web-1')
+  await eventually('the stop', async () =>
+    /^Stopped:[^]*shop_web/m.test((await users.try('local', 'essaim status')).stdout),
+  )
   await admin(`echo y | script -qec '${revoke}' /dev/null`)
+  await stopping
   assert.equal(await listRunning(), 'shop_cache shop_cache.run')
 })
 

@@ -19,6 +19,7 @@ import {
 } from '../../src/worker/index.ts'
 import type { ConnectDispatcher, DispatcherLink } from '../../src/worker/agent/connection.ts'
 import { inlineHeartbeats } from '../../src/worker/agent/heartbeats.ts'
+import { findStopSeconds } from '../../src/worker/executor/container-request.ts'
 import type { AgentDatabase } from '../../src/worker/state/level-database.ts'
 import { FakeExecutor } from '../kit/fake-executor.ts'
 import { FakePlane } from '../kit/fake-plane.ts'
@@ -48,6 +49,8 @@ export class SimWorker {
   worker: NodeWorker | undefined
   /** How long a container takes to stop. */
   stopMs = 0
+  /** Its containers end only when their timeout or grace period is over. */
+  ignoresStopSignals = false
   /** The shortest time that the preparation of a task takes. */
   prepareMs = 20
   /** How long it takes to notice that a task has ended. */
@@ -181,6 +184,8 @@ export class SimWorker {
           shutdown: (signal) =>
             guard(async () => {
               if (this.stopMs > 0) await sleep(clock, this.stopMs)
+              if (this.ignoresStopSignals && this.containers.isRunning(id))
+                await sleep(clock, findStopSeconds(task()) * 1_000)
               stopping()
               return base.shutdown(signal)
             }),

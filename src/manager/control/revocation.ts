@@ -11,7 +11,7 @@ import { containerName } from '../../shared/service-spec/templates.ts'
 import { listOneOffTasks, type OneOffTask } from '../service-state.ts'
 import { listOwned } from '../stack-index.ts'
 import type { ReadView, WriteView } from '../store/index.ts'
-import { isSingleJob, replaceExceedingTask, REVOKED_GRACE_SECONDS, stopExceedingService } from '../task-rules/grants.ts'
+import { isSingleJob, replaceExceedingTask, stopExceedingService } from '../task-rules/grants.ts'
 import { endRun, isEnding } from '../task-rules/runs.ts'
 import { canHalt, isFullyStopped, listStoppingTasks } from '../task-rules/stops.ts'
 import { isDead, isLost, mayRun, shouldRun, stateOf } from '../task-rules/task-life.ts'
@@ -116,7 +116,7 @@ const isHaltable = (task: Task): boolean => shouldRun(task) && canHalt(task)
 function endTask(view: WriteView, task: Task): void {
   const { oneOff } = task
   if (oneOff !== undefined && shouldRun(task)) {
-    endRun(view, { ...task, oneOff, stopTimeoutSeconds: REVOKED_GRACE_SECONDS }, 'it exceeds the grants of its stack')
+    endRun(view, { ...task, oneOff }, 'it exceeds the grants of its stack')
     return
   }
   // A job must not run a second time because of this.
@@ -134,5 +134,6 @@ export const listOrphanedRuns = (view: ReadView): readonly OneOffTask[] =>
 export function endRunsOf(view: WriteView, user: StoredUser): void {
   const isOwn = ({ oneOff }: OneOffTask): boolean => oneOff.userId === user.id || oneOff.userName === nameOf(user)
   const reason = `its user ${nameOf(user)} has lost the access to its stack`
-  for (const task of listOrphanedRuns(view).filter(isOwn)) endRun(view, task, reason)
+  const lost = listOneOffTasks(view).filter((task) => isOwn(task) && !mayKeepRun(view, task))
+  for (const task of lost) endRun(view, task, reason)
 }

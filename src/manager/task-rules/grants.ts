@@ -1,13 +1,14 @@
 /** Stops what exceeds the grants of its stack. See docs/design/access.md#revoking-a-grant. Pure. */
-import { ServiceStop, TaskState, type Service, type Task } from '../../../proto/gen/objects.ts'
+import { ServiceStop, TaskState, type Service, type StoredUser, type Task } from '../../../proto/gen/objects.ts'
 import { authorizeTaskStart, findServiceMisfit, findTaskExcess, stackAccountId } from '../../shared/access/index.ts'
 import { hasCode } from '../../shared/base/errors.ts'
 import { ownerOf } from '../../shared/base/stack-labels.ts'
 import type { ReadView, WriteView } from '../store/index.ts'
+import { findGraceMs } from './stop-timeout.ts'
 import { shouldRun } from './task-life.ts'
 
 /** Replaces the grace period, which a deployer has chosen and can make last an hour. */
-export const REVOKED_GRACE_SECONDS = 10
+const REVOKED_GRACE_SECONDS = 10
 
 /** Returns whether a user may start the task's container. */
 export function mayUserStart(view: ReadView, task: Task): boolean {
@@ -18,6 +19,30 @@ export function mayUserStart(view: ReadView, task: Task): boolean {
     if (hasCode(error, 'not-granted')) return false
     throw error
   }
+}
+
+/** Returns the account of the stack with these labels, if that stack has ever lost a grant. */
+function findRevokedAccount(view: ReadView, annotations: Task['serviceAnnotations']): StoredUser | undefined {
+  const account = view.get('user', stackAccountId(ownerOf(annotations?.labels)))
+  return account?.hasRevoked === true ? account : undefined
+}
+
+/** Returns true if the service exceeds the grants of a stack that has lost one. */
+export function isRevoked(view: ReadView, service: Service): boolean {
+  const account = findRevokedAccount(view, service.spec?.annotations)
+  return account !== undefined && findServiceMisfit(view, account, service) !== undefined
+}
+
+/**
+ * Limits the timeouts of a task that exceeds the grants and is told to stop. A deployer can replace the revocation's
+ * order, for example with another stop. So this applies to what the node gets, whoever has written it.
+ */
+export function withRevokedGrace(view: ReadView, task: Task): Task {
+  const isToldToStop = task.stop !== undefined || task.desiredState > TaskState.COMPLETE
+  if (!isToldToStop || findRevokedAccount(view, task.serviceAnnotations) === undefined) return task
+  if (mayUserStart(view, task)) return task
+  const timeoutSeconds = Math.min(Math.ceil(findGraceMs(view, task) / 1_000), REVOKED_GRACE_SECONDS)
+  return { ...task, stop: task.stop && { ...task.stop, timeoutSeconds }, stopTimeoutSeconds: timeoutSeconds }
 }
 
 /** A job without a schedule has no recorded stop, because nothing would begin another run. */
@@ -56,9 +81,9 @@ export function replaceExceedingTask(view: WriteView, task: Task): void {
 export function preventRevokedStart(view: WriteView, taskId: string): void {
   const task = view.get('task', taskId)
   if (task?.desiredState !== TaskState.RUNNING && task?.desiredState !== TaskState.COMPLETE) return
-  const account = view.get('user', stackAccountId(ownerOf(task.serviceAnnotations?.labels)))
+  const account = findRevokedAccount(view, task.serviceAnnotations)
   const service = view.get('service', task.serviceId)
-  if (account?.hasRevoked !== true || service === undefined) return
+  if (account === undefined || service === undefined) return
   const serviceExceeds = findServiceMisfit(view, account, service) !== undefined
   if (!serviceExceeds && findTaskExcess(view, account, task) === undefined) return
   // The replacement of a task that is up to date would exceed the grants too.

@@ -19,6 +19,11 @@ export function findStopTimeout(view: ReadView, { serviceAnnotations, serviceId 
 export function findGraceMs(view: ReadView, task: Task): number {
   const seconds = task.stop?.timeoutSeconds ?? task.stopTimeoutSeconds ?? findStopTimeout(view, task)
   if (seconds !== undefined) return seconds < 0 ? Infinity : seconds * 1_000
-  const runtime = task.spec?.runtime
+  return findOwnGraceMs(task)
+}
+
+/** Returns the grace period of the task's spec. */
+export function findOwnGraceMs({ spec }: Task): number {
+  const runtime = spec?.runtime
   return nsToMs((runtime?.$case === 'container' ? runtime.value.stopGracePeriodNs : undefined) ?? DEFAULT_STOP_GRACE_NS)
 }

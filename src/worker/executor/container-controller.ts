@@ -45,7 +45,7 @@ import {
   withStoredDrivers,
   withStoredNames,
   type TaskNetworks,
-  stopGraceMs,
+  findStopSeconds,
 } from './container-request.ts'
 import type {
   StartProgress,
@@ -541,8 +541,7 @@ class ContainerController {
   /** Waits while the node cannot see the process. An error would end the task, and leave its container running. */
   async #stop(id: string): Promise<void> {
     const { engine, clock, logger } = this.#components
-    const task = this.#task()
-    const timeoutSeconds = task.stop?.timeoutSeconds ?? task.stopTimeoutSeconds ?? Math.ceil(stopGraceMs(task) / 1_000)
+    const timeoutSeconds = findStopSeconds(this.#task())
     for (;;) {
       try {
         await engine.stopContainer(id, { timeoutSeconds })

@@ -240,3 +240,7 @@ const DEFAULT_GRACE_NS = 10e9
 
 /** Returns the time between a task's stop signal and SIGKILL. */
 export const stopGraceMs = (task: Task): number => (containerSpec(task).stopGracePeriodNs ?? DEFAULT_GRACE_NS) / 1e6
+
+/** Returns the time between the stop signal and SIGKILL. */
+export const findStopSeconds = (task: Task): number =>
+  task.stop?.timeoutSeconds ?? task.stopTimeoutSeconds ?? Math.ceil(stopGraceMs(task) / 1_000)

@@ -281,7 +281,8 @@ export class TaskRunner {
     this.#operation = new AbortController()
     const { signal } = this.#operation
     try {
-      await untilAborted(this.#replica.untilClientsDone(), signal)
+      // The timeout of a revocation also overrides that of a `docker stop`.
+      if (this.#task.stopTimeoutSeconds === undefined) await untilAborted(this.#replica.untilClientsDone(), signal)
       await untilAborted(this.#endProcess(signal), signal)
       const facts = await this.#controller.facts()
       this.#mustCheckContainer = facts.container === undefined

@@ -40,6 +40,7 @@ import { imagesOfMount } from '../../../shared/service-spec/mounts.ts'
 import { countRevivals, hasProcess } from '../../../shared/service-spec/process.ts'
 import { ESTIMATE_MARGIN, findEstimate } from '../../placement/index.ts'
 import { effectiveMode, isOfPreview } from '../../service-state.ts'
+import { withRevokedGrace } from '../../task-rules/grants.ts'
 import { findStopTimeout } from '../../task-rules/stop-timeout.ts'
 import type { ReadView } from '../../store/contract.ts'
 
@@ -116,7 +117,8 @@ export function concernsAgent(before: Task, after: Task): boolean {
 }
 
 /** Adds the fields of a task that are not stored. */
-export function withDerivedFacts(view: ReadView, task: Task): Task {
+export function withDerivedFacts(view: ReadView, stored: Task): Task {
+  const task = withRevokedGrace(view, stored)
   const estimate = findEstimate(view, task.serviceId)
   return {
     ...withIdentity(task),

@@ -95,7 +95,7 @@ export function runHandlers(parts: RunParts) {
       store.update((view) => {
         const task = requireRunOfStack(view, taskId, call)
         const reason = `${userName || 'an admin'} has stopped it`
-        if (!isEnding(task)) endRun(view, { ...task, stopTimeoutSeconds: timeoutSeconds }, reason)
+        endRun(view, task, reason, timeoutSeconds)
         return {}
       }),
 

@@ -6,7 +6,7 @@ import { hasRunEnded } from '../../../shared/service-spec/runs.ts'
 import { RoundLoop, type Cleanup } from '../../round-loop.ts'
 import { listStoredRuns, type OneOffTask } from '../../service-state.ts'
 import type { Change, ReadView, Store, WriteView } from '../../store/index.ts'
-import { endRun, isEnding } from '../../task-rules/runs.ts'
+import { endRun, withShorterTimeout } from '../../task-rules/runs.ts'
 import { newestFirst } from '../../task-rules/task-life.ts'
 import { findEndReason, findRemoval, stackOfTask } from './status.ts'
 
@@ -66,7 +66,7 @@ export class RunLoop extends RoundLoop {
       removeOneOffTask(view, task)
       return
     }
-    const endReason = isEnding(task) ? undefined : findEndReason(view, task, nowMs)
+    const endReason = hasRunEnded(task) ? undefined : findEndReason(view, task, nowMs)
     if (endReason) endRun(view, task, endReason)
   }
 }
@@ -103,7 +103,10 @@ export function findOneOffTask(view: ReadView, id: string): OneOffTask | undefin
   return task?.oneOff && task.desiredState < TaskState.REMOVE ? { ...task, oneOff: task.oneOff } : undefined
 }
 
-/** Marks the task for removal: its node stops it, and the reaper deletes it. */
+/**
+ * Marks the task for removal: its node stops it, and the reaper deletes it. No list or quota counts it from now on, so
+ * it loses the long timeout of an earlier stop.
+ */
 export function removeOneOffTask(view: WriteView, task: OneOffTask): void {
-  view.update('task', { ...task, desiredState: TaskState.REMOVE })
+  view.update('task', { ...withShorterTimeout(task), desiredState: TaskState.REMOVE })
 }

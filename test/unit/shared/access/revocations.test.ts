@@ -190,6 +190,72 @@ test("a run ends with its user, or with the user's access to the stack, and leav
   assert.equal(scene.running().length, 2)
 })
 
+const DAY_SECONDS = 86_400
+
+async function startStubbornShop(): Promise<Team> {
+  const team = await Team.start()
+  await grant(team.scene, ALL)
+  await team.as('mallory', (scene) =>
+    scene.deploy({ services: { web: { directory: DIRECTORY }, cache: { needs: { web: 'STARTED' } } } }),
+  )
+  for (const worker of team.scene.cluster.workers) worker.ignoresStopSignals = true
+  return team
+}
+
+const ENDS_OF_RUNS: Record<string, (scene: ReleaseScene, taskId: string) => Promise<unknown>> = {
+  'the removal of its user': (scene) => removeUser(scene, 'mallory'),
+  'a revocation': (scene) => revoke(scene, 'HostFolders'),
+  'its own removal': (scene, reference) => scene.ask(ControlService.deleteRun, { reference }),
+  'the removal of its service': (scene) => scene.ask(ControlService.removeService, { reference: 'shop_web' }),
+  'a second stop': (scene, taskId) => scene.ask(ControlService.stopRun, { taskId, userName: '' }),
+}
+for (const [name, end] of Object.entries(ENDS_OF_RUNS)) {
+  test(`a run that was given a day to stop does not outlast ${name}`, async () => {
+    const team = await startStubbornShop()
+    const { scene } = team
+    const taskId = await startRun(team, 'mallory')
+    const isRunning = () => scene.running().some((start) => start.taskId === taskId)
+    await team.as('mallory', () =>
+      scene.ask(ControlService.stopRun, { taskId, userName: 'mallory', timeoutSeconds: DAY_SECONDS }),
+    )
+    await scene.run(SETTLE_MS)
+    assert.ok(isRunning())
+    await end(scene, taskId)
+    await scene.run(SETTLE_MS)
+    assert.ok(!isRunning())
+  })
+}
+
+const stopSlowly = (team: Team, ...services: readonly string[]) =>
+  team.as('mallory', (scene) =>
+    scene.ask(
+      ControlService.stopStack,
+      StackActionRequest.create({ stack: 'shop', services, timeoutSeconds: DAY_SECONDS }),
+    ),
+  )
+
+const SLOW_STOPS: Record<string, (team: Team) => Promise<unknown>> = {
+  'a stop with a long timeout': (team) => stopSlowly(team, 'web'),
+  'a stop that waits for a dependent': (team) => stopSlowly(team),
+  'a docker stop without a timeout': async ({ scene }) => {
+    const [{ worker, taskId } = assert.fail()] = scene.running('shop_web')
+    void worker.worker?.replica(taskId)?.stop(() => Promise.withResolvers<undefined>().promise)
+  },
+}
+for (const [name, stop] of Object.entries(SLOW_STOPS)) {
+  test(`a revocation does not wait for ${name}, even if that is repeated`, async () => {
+    const team = await startStubbornShop()
+    const { scene } = team
+    await stop(team)
+    await scene.run(SETTLE_MS)
+    assert.equal(scene.running('shop_web').length, 1)
+    await revoke(scene, 'HostFolders')
+    await stop(team)
+    await scene.run(SETTLE_MS)
+    assert.equal(scene.running('shop_web').length, 0)
+  })
+}
+
 test('what an earlier version has left running keeps running, also after a crash, and the status names it', async () => {
   const team = await startShop()
   const { scene } = team
