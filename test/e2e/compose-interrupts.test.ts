@@ -45,6 +45,16 @@ test('up is refused while another up watches its release, and replaces that once
   assert.equal(await run('essaim compose ps -q web'), container)
 })
 
+test('a command for another service leaves the release of a killed up alone, and a restart of its service replaces it', async () => {
+  writeProject('mail', { web: QUICK, other: QUICK })
+  await run('essaim compose up -d')
+  writeProject('mail', { web: { ...SLOW, environment: { VERSION: '2' } }, other: QUICK })
+  await interruptUp('Watch the new tasks')
+  await run('essaim compose restart other; essaim compose stop other')
+  assert.match(await run('essaim compose restart web 2>&1'), /replaces release 2 of mail.*Restarted mail_web/s)
+  assert.equal(await run(`essaim compose ps --services; essaim compose exec web sh -c 'echo $VERSION'`), 'web\n2')
+})
+
 test('stop waits for the migration of a killed up, and says so', async () => {
   const migrate = {
     ...QUICK,

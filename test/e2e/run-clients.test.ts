@@ -52,7 +52,7 @@ async function setUp(): Promise<void> {
   await Promise.all([cluster.formSwarm(['m1']), cluster.importDemoImage('base:1', [...cluster.hosts, dockerd])])
   users = new TestUsers(cluster, cluster.host('m1'))
   await users.run('local', 'essaim api enable; docker node update --availability pause m1; ln -s /dev/null input')
-  await users.add('dev', '--role deployer --stack shop', '--image base')
+  await users.add('dev', '--role deployer --stack shop --stack blog', '--image base')
   users.write(
     'compose.yaml',
     JSON.stringify({ name: 'shop', services: { web: WEB, tool: TOOL }, volumes: { data: {} } }),
@@ -90,6 +90,19 @@ describe('the client of compose run', { skip: composeIsMissing }, () => {
       await run('compose down --remove-orphans')
       assert.equal(await run(RUNS), '')
       await run('compose up -d')
+    })
+
+    test(`${system}: only --remove-orphans stops a service that the file no longer has`, async () => {
+      const service = { ...WEB, volumes: [], stop_grace_period: '0s' }
+      users.write('before.yaml', JSON.stringify({ name: 'blog', services: { pages: service, old: service } }))
+      users.write('after.yaml', JSON.stringify({ name: 'blog', services: { pages: service } }))
+      const listAfter = (command: string): Promise<string> =>
+        run(`compose ${command} >&2; compose -p blog ps --services | sort`)
+      await listAfter('-f before.yaml up -d')
+      for (const command of ['kill', 'stop', 'down'])
+        assert.equal(await listAfter(`-f after.yaml ${command}`), 'old', command)
+      assert.equal(await listAfter('-f after.yaml up -d'), 'old\npages')
+      assert.equal(await listAfter('-f after.yaml down --remove-orphans'), '')
     })
   }
 

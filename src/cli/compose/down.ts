@@ -6,7 +6,8 @@ import { toLines } from '../output/releases.ts'
 import { formatCommand } from '../stack/consent.ts'
 import { discardRuns, hasEnded, listRuns, nameRun } from '../stack/run-tasks.ts'
 import { TIMEOUT } from '../stack/stops.ts'
-import { findServices, openProject, toServiceName, type OpenedProject } from './project.ts'
+import { findServices, listOrphans, openProject, toServiceName, type OpenedProject } from './project.ts'
+import { listReplicas, toContainerName } from './replicas.ts'
 import { readTimeout, runAction, withFirstServices } from './stops.ts'
 
 export const down: CommandSpec = {
@@ -14,7 +15,10 @@ export const down: CommandSpec = {
   arguments: '[service...]',
   help: 'Stop the stack, so that the next "up" starts it in new containers',
   options: [
-    { flags: '--remove-orphans', help: 'Also stop and remove the containers of "run"' },
+    {
+      flags: '--remove-orphans',
+      help: 'Also stop the services that are not in the file, and remove the containers of "run"',
+    },
     TIMEOUT,
     { flags: '-v, --volumes', help: 'Only print the commands that remove the stack and its volumes' },
   ],
@@ -26,8 +30,10 @@ export const down: CommandSpec = {
     const services = findServices(project, Services)
     // Commands stop first, because they may need the services to end cleanly.
     await settleRuns(cli, project, Services, options)
+    const includesOrphans = options['removeOrphans'] === true
+    if (Services.length === 0 && !includesOrphans) await warnOfOrphans(cli, project)
     if (services.length === 0) cli.stderr.write(`Nothing to stop in stack: ${project.stack}\n`)
-    else await runAction(cli, project, 'stop', { Services, Down: true, ...readTimeout(options) })
+    else await runAction(cli, project, 'stop', { Services, Down: true, includesOrphans, ...readTimeout(options) })
     return 0
   },
 }
@@ -47,8 +53,17 @@ async function settleRuns(
     return
   }
   const running = runs.filter((run) => !hasEnded(run)).map((run) => nameRun(stack, run))
-  cli.stderr.write(toLines(running.map((name) => `WARNING: ${name} keeps running; "down --remove-orphans" stops it`)))
+  cli.stderr.write(toLines(running.map(formatOrphanWarning)))
 }
+
+async function warnOfOrphans(cli: Cli, project: OpenedProject): Promise<void> {
+  const names = listOrphans(project)
+  const orphans = project.services.filter(({ Spec }) => names.includes(Spec.Name))
+  const running = (await listReplicas(cli, orphans)).filter(({ state }) => state === 'running')
+  cli.stderr.write(toLines(running.map((replica) => formatOrphanWarning(toContainerName(replica)))))
+}
+
+const formatOrphanWarning = (name: string): string => `WARNING: ${name} keeps running; "down --remove-orphans" stops it`
 
 /** @throws failed-precondition `removes-data`, unless there is nothing to remove */
 async function refuseRemoval(cli: Cli, project: OpenedProject, names: readonly string[]): Promise<void> {

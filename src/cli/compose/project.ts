@@ -9,9 +9,9 @@ import { toComposePath } from '../stack/directory.ts'
 import { checkName } from '../stack/options.ts'
 import { readSource, type ProjectSource } from '../stack/source.ts'
 import type { ServiceObject } from '../swarm-types.ts'
-import { listInactiveKeys, listServiceKeys, loadForStack } from './files.ts'
+import { hasComposeFile, listInactiveKeys, listServiceKeys, loadForStack } from './files.ts'
 import { confirmOtherProject, requireNoOtherName } from './identity.ts'
-import { listServices } from './replicas.ts'
+import { isJob, listServices, toServiceKey } from './replicas.ts'
 
 /** The flags before the command's name. */
 export const PROJECT_FLAGS: readonly OptionSpec[] = [
@@ -126,6 +126,22 @@ export async function listInactiveServices(cli: Cli, project: OpenedProject): Pr
   })
   const names = keys.map((key) => toServiceName(project, key))
   return names.filter((name) => services.some(({ Spec }) => Spec.Name === name))
+}
+
+/**
+ * Returns the full names of the stack's services that the Compose files do not have. As in Compose, `-p` without `-f`
+ * means the whole stack, because the directory's file may be that of another project.
+ *
+ * @throws invalid-argument `compose-file`
+ */
+export function listOrphans({ source, services, isNamed }: OpenedProject): readonly string[] {
+  if ((isNamed && source.paths.length === 0) || !hasComposeFile(source)) return []
+  const keys = listServiceKeys(source)
+  // Steps of `pre_start` are jobs that the file does not name.
+  const runsOnce = (service: ServiceObject): boolean =>
+    isJob(service) && service.Spec.Labels?.['essaim.schedule'] === undefined
+  const orphans = services.filter((service) => !runsOnce(service) && !keys.includes(toServiceKey(service)))
+  return orphans.map(({ Spec }) => Spec.Name)
 }
 
 /**

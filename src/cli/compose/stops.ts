@@ -7,7 +7,7 @@ import { toLines } from '../output/releases.ts'
 import { replaceRelease } from '../stack/replace.ts'
 import { NO_DEPS, parseSeconds, runStackAction, TIMEOUT, WAIT, type ActionOptions } from '../stack/stops.ts'
 import { describeUnappliedChanges } from './local-changes.ts'
-import { findServices, listInactiveServices, openProject, type OpenedProject } from './project.ts'
+import { findServices, listInactiveServices, listOrphans, openProject, type OpenedProject } from './project.ts'
 import { listReplicas, listServices, MAX_CONCURRENT_CALLS, toContainerName, type ComposeReplica } from './replicas.ts'
 
 export const stop: CommandSpec = {
@@ -65,14 +65,15 @@ export const kill: CommandSpec = {
   arguments: '[service...]',
   help: 'Kill services and keep them stopped, or send them another signal',
   options: [
-    { flags: '--remove-orphans', hidden: true, help: 'Has no effect, because orphans are included anyway' },
+    { flags: '--remove-orphans', help: 'Include the services that are no longer in the file' },
     { flags: '-s, --signal <string>', help: 'Signal to send to the containers', default: 'SIGKILL' },
   ],
   async run(cli, Services, options) {
     const signal = String(options['signal'])
     const project = await openProject(cli, options, 'interrupt')
-    const inactive = Services.length === 0 ? await listInactiveServices(cli, project) : []
-    const services = findServices(project, Services).filter(({ Spec }) => !inactive.includes(Spec.Name))
+    const includesOrphans = options['removeOrphans'] === true
+    const excluded = Services.length === 0 ? await listExcluded(cli, project, includesOrphans) : []
+    const services = findServices(project, Services).filter(({ Spec }) => !excluded.includes(Spec.Name))
     const replicas = await listReplicas(cli, services)
     const running = replicas.filter(({ state }) => state === 'running')
     if (!/^((SIG)?KILL|9)$/i.test(signal)) {
@@ -84,7 +85,7 @@ export const kill: CommandSpec = {
     // The cluster would replace the other tasks, so they only get the stop. That also covers a failed signal.
     const supervised = running.filter(({ task }) => task.Status.Process !== undefined)
     await sendSignal(cli, supervised, signal)
-    await runAction(cli, project, 'stop', { Services, Timeout: 0 })
+    await runAction(cli, project, 'stop', { Services, Timeout: 0, includesOrphans })
     await warnOfLocalChanges(cli, project, Services)
     return 0
   },
@@ -107,22 +108,28 @@ async function warnOfLocalChanges(cli: Cli, project: OpenedProject, services: re
 export const readTimeout = ({ timeout }: OptionValues): ActionOptions =>
   typeof timeout === 'string' ? { Timeout: parseSeconds(timeout) } : {}
 
+/** Returns the services that a command without names leaves alone, because `up` would not start them again. */
+async function listExcluded(cli: Cli, project: OpenedProject, includesOrphans: boolean): Promise<readonly string[]> {
+  const inactive = await listInactiveServices(cli, project)
+  return includesOrphans ? inactive : [...inactive, ...listOrphans(project)]
+}
+
 /**
- * @param options its `Services` have the names of the Compose file. Without any, inactive profiles are left alone
+ * @param options its `Services` have the names of the Compose file. Without any, `listExcluded` applies
  * @throws not-found `stack`, `service-not-found`; the errors of `listInactiveServices` and `runStackAction`
  */
 export async function runAction(
   cli: Cli,
   project: OpenedProject,
   action: StackAction,
-  options: ActionOptions,
+  { includesOrphans = false, ...options }: ActionOptions & { readonly includesOrphans?: boolean },
 ): Promise<void> {
   const { Services: names = [] } = options
   if (project.services.length === 0) throw notFound('stack', `nothing found in stack: ${project.stack}`)
   // As in Compose, progress stays out of the output of a script that also writes a dump.
   const reporting = { ...cli, stdout: cli.stderr }
   if (names.length === 0) {
-    const Exclude = await listInactiveServices(cli, project)
+    const Exclude = await listExcluded(cli, project, includesOrphans)
     return runStackAction(reporting, project.stack, action, { ...options, ...(Exclude.length > 0 && { Exclude }) })
   }
 

@@ -39,7 +39,8 @@ export async function runStackAction(
   const { until = 'done', signal = cli.signal, ...body } = options
   const record = (request: StackActionRequest) =>
     cli.client().call(`POST /stacks/{name}/${action}`, { params: stackParams(stack), body: request })
-  const recording = action === 'stop' ? replacingRelease({ ...cli, signal }, stack, () => record(body)) : record(body)
+  // A start replaces no release, because it would run the old code of the services that the release has not reached.
+  const recording = action === 'start' ? record(body) : replacingRelease({ ...cli, signal }, stack, () => record(body))
   const { Services, Unrepeated = [] } = await recording
   const repeated = await chooseRepeated(cli, Unrepeated)
   if (repeated.length > 0) await record({ Services: repeated, NoDeps: true })

@@ -1,6 +1,6 @@
 /** Shows and changes whether a stack is contained. A task keeps the containment with which it was made. */
 import type { ContainmentRequest } from '../../../proto/gen/control.ts'
-import { ReleaseOrigin, ReleaseState } from '../../../proto/gen/objects.ts'
+import { ReleaseOrigin, ReleaseState, type Release } from '../../../proto/gen/objects.ts'
 import type { ReleaseReply } from '../../../proto/gen/releases.ts'
 import { findDeployer, findHostUse, findTaskContainment } from '../../shared/access/index.ts'
 import { isContained, maySee, nameOf } from '../../shared/access/index.ts'
@@ -47,13 +47,18 @@ export function isStackVisible(view: ReadView, stack: string, { caller }: CallCo
  * @throws conflict `release-in-progress`
  */
 export function requireChangeable(view: ReadView, stack: string): void {
-  const open = view
-    .byName('release', stack)
-    .filter(({ origin }) => origin !== ReleaseOrigin.SERVICES)
-    .find(({ state }) => state === ReleaseState.RUNNING || state === ReleaseState.REVERTING)
+  const open = findRunningRelease(view, stack)
   if (open === undefined) return
   const advice = `wait for it, or run "essaim stack cancel ${stack}"`
   throw conflict('release-in-progress', `release ${open.number} of ${stack} is in progress; ${advice}`)
+}
+
+/** Ignores a release that only records the changes of Docker's client. */
+export function findRunningRelease(view: ReadView, stack: string): Release | undefined {
+  return view
+    .byName('release', stack)
+    .filter(({ origin }) => origin !== ReleaseOrigin.SERVICES)
+    .find(({ state }) => state === ReleaseState.RUNNING || state === ReleaseState.REVERTING)
 }
 
 function describeStack(view: ReadView, stack: string): StackContainment {

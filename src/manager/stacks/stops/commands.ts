@@ -14,6 +14,7 @@ import { staysStopped } from '../../../shared/service-spec/stops.ts'
 import { listServices } from '../../stack-index.ts'
 import type { ReadView, WriteView } from '../../store/index.ts'
 import { hasEndedReplicas, hasFinished, needsConsentToRepeat } from '../../task-rules/ended.ts'
+import { isRevoked } from '../../task-rules/grants.ts'
 import { canHalt } from '../../task-rules/stops.ts'
 import { listAdoptablePaths, listLiveTasks } from '../releases/model/adoption.ts'
 import { findLiveTask } from '../releases/model/observe.ts'
@@ -30,6 +31,8 @@ export interface StackCommand {
   readonly action: StackAction
   readonly order: StopOrder
   readonly isDown: boolean
+  /** The user has named no services. */
+  readonly isWhole: boolean
   readonly user: string
   /** The full names of the services to which it applies. */
   readonly names: readonly string[]
@@ -50,7 +53,8 @@ export function planCommand(
 ): StackCommand & { readonly unrepeated: readonly string[] } {
   const { stack, user, timeoutSeconds, skipsDependencies, isDown } = request
   const requested = findNamedServices(view, request)
-  const named = request.services.length > 0 ? requested : []
+  const isWhole = request.services.length === 0
+  const named = isWhole ? [] : requested
   const job = named.find(({ spec }) => runsOnce(spec))
   if (job !== undefined && action !== 'stop') {
     const advice = `run it with "essaim stack run ${stack} ${nameOf(job).replace(`${stack}_`, '')}"`
@@ -79,7 +83,7 @@ export function planCommand(
   if (action !== 'stop') for (const service of services) authorizeServiceStart(view, service)
   if (action !== 'stop') for (const service of services) refuseOldCode(stack, service)
   const order = { id, timeoutSeconds, isRestart: action === 'restart' }
-  return { action, isDown, order, user, names: services.map(nameOf).sort(), dependencies, unrepeated }
+  return { action, isDown, isWhole, order, user, names: services.map(nameOf).sort(), dependencies, unrepeated }
 }
 
 /**
@@ -119,11 +123,11 @@ export function recordCommand(view: WriteView, command: StackCommand, service: S
   view.update('service', {
     ...service,
     jobStatus,
-    stop: runsOnce(service.spec) ? undefined : planStop(command, service),
+    stop: runsOnce(service.spec) ? undefined : planStop(view, command, service),
   })
 }
 
-function planStop(command: StackCommand, service: Service): ServiceStop {
+function planStop(view: ReadView, command: StackCommand, service: Service): ServiceStop {
   const { action, order, user, names, dependencies } = command
   const isDependent = (name: string): boolean =>
     (dependencies.get(name) ?? []).some((need) => need.service === nameOf(service))
@@ -135,7 +139,8 @@ function planStop(command: StackCommand, service: Service): ServiceStop {
     missedRelease: service.stop?.missedRelease,
     slots: [],
     specVersion: service.specVersion,
-    stopsAfter: names.filter(isDependent),
+    // A dependent may take a day to stop, which must not delay a revocation.
+    stopsAfter: isRevoked(view, service) ? [] : names.filter(isDependent),
     start: action === 'restart' ? withOrderOnly(toStart(command, service)) : undefined,
   }
 }

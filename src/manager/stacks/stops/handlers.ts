@@ -8,15 +8,16 @@ import { notFound } from '../../../shared/base/errors.ts'
 import { newClusterObjectId } from '../../../shared/base/ids.ts'
 import type { Random } from '../../../shared/base/random.ts'
 import { actAs, callerIdOf } from '../../control/as-user.ts'
-import { isStackVisible, requireChangeable } from '../../control/containment.ts'
+import { isStackVisible } from '../../control/containment.ts'
 import type { CallContext } from '../../rpc/contract.ts'
 import type { Store, WriteView } from '../../store/index.ts'
 import { findService } from '../releases/model/records.ts'
 import { planCommand, recordCommand } from './commands.ts'
+import { requireNoConflict } from './releases.ts'
 import { describeStack } from './state.ts'
 
 export function stopHandlers({ store, random }: { readonly store: Store; readonly random: Random }) {
-  /** @throws the errors of `requireAllowed`, `planCommand` and `requireChangeable` */
+  /** @throws the errors of `requireAllowed`, `planCommand` and `requireNoConflict` */
   async function record(
     action: StackAction,
     request: StackActionRequest,
@@ -27,14 +28,14 @@ export function stopHandlers({ store, random }: { readonly store: Store; readonl
       requireAllowed(view, stack, call)
       const planned = planCommand(view, action, request, newClusterObjectId(random))
       // This comes last, because a client answers it by replacing the release.
-      requireChangeable(view, stack)
+      requireNoConflict(view, stack, planned)
       return planned
     })
     // One transaction for a large stack would exceed the store's limits. All are queued before any later change.
     const writes = command.names.map((name) =>
       store.update((view) => {
         requireAllowed(view, stack, call)
-        requireChangeable(view, stack)
+        requireNoConflict(view, stack, command)
         const service = findService(view, stack, name)
         if (service === undefined) return
         // A grant may have been revoked since the plan.

@@ -245,6 +245,23 @@ test('a deployment and a rollback ask before they start a stopped service, and a
   }
 })
 
+test('a release completes beside the stop of a service that it neither changes nor needs', async () => {
+  const withOther = (web?: ServiceSketch): StackSketch => ({
+    services: { ...shop(web).services, other: { host: 'other.test' } },
+  })
+  const scene = await deploy(withOther())
+  const release = await scene.begin(withOther({ image: 'app:2' }))
+  for (const service of ['web', 'db'])
+    await assert.rejects(act(scene, 'stop', service), { code: 'release-in-progress' })
+  await act(scene, 'stop', 'other')
+  assert.equal((await scene.end(release)).State, 'complete')
+  assert.deepEqual(scene.listRunning(), ['shop_db app:1', 'shop_web app:2'])
+
+  await act(scene, 'start')
+  await scene.begin(withOther({ image: 'app:3', preStart: [{ runsMs: 5_000 }] }))
+  await assert.rejects(act(scene, 'stop', 'other'), { code: 'release-in-progress' }, 'a migration may use it')
+})
+
 test('a release does not start a replica that was stopped after its plan', async () => {
   const scene = await deploy(shop())
   const release = await scene.begin(shop({ image: 'app:2', preStart: [{ runsMs: 5_000 }] }))

@@ -251,6 +251,8 @@ for (const [name, stop] of Object.entries(SLOW_STOPS)) {
     assert.equal(scene.running('shop_web').length, 1)
     await revoke(scene, 'HostFolders')
     await stop(team)
+    // The orchestrator may see only this later stop.
+    assert.deepEqual(scene.service('shop_web')?.stop?.stopsAfter, [])
     await scene.run(SETTLE_MS)
     assert.equal(scene.running('shop_web').length, 0)
   })
