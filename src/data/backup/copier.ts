@@ -4,7 +4,7 @@ import type { VolumeOperation_Copy as Copy } from '../../../proto/gen/objects.ts
 import { DISK_LIMITS } from '../../shared/base/disk-limits.ts'
 import { failedPrecondition } from '../../shared/base/errors.ts'
 import { PURPOSES } from '../../shared/disk/plan.ts'
-import { claimSpace, copyDirectory, usedSpace } from '../../runtime/volume/index.ts'
+import { claimSpace, copyDirectory, removeSeedDirectory, usedSpace } from '../../runtime/volume/index.ts'
 import type { VolumeJob } from '../../worker/volumes/contract.ts'
 import { copyVolumes, requireVolume, type CaptureComponents } from './capture.ts'
 
@@ -55,6 +55,7 @@ export class VolumeCopier {
     const timer = this.#components.clock.after(GATHER_MS, giveUp)
     job.signal.addEventListener('abort', giveUp, { once: true })
     await copied.promise.finally(() => timer.clear())
+    await removeSeedDirectory(job.staged.path)
   }
 }
 

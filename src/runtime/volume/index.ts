@@ -27,4 +27,5 @@ export { copyDirectory, DirectoryCopy, type DirectoryCopyOptions, type PassForec
 export { copyKeptData, equalsKeptData, PointCopy } from './point-copy.ts'
 export { hasSameFiles, receiveDirectory, sendDirectory } from './rsync.ts'
 export { claimSpace } from './claim-space.ts'
+export { removeSeedDirectory } from './seed-directory.ts'
 export { ANONYMOUS_LABEL } from './table.ts'

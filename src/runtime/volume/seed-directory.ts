@@ -5,9 +5,9 @@
  * run `chown -R`. Everyone may list the directory itself: programs that walk through their files would otherwise fail.
  */
 import { randomUUID } from 'node:crypto'
-import { closeSync, fstatSync, renameSync } from 'node:fs'
+import { closeSync, fstatSync, lstatSync, renameSync } from 'node:fs'
 import { SEED_DIRECTORY } from '../../shared/api-types/seeds.ts'
-import { ON_PATH, openDirectoryAt, openEntry, readEntries, removeEntry, within } from '../tree/index.ts'
+import { ON_PATH, openDirectoryAt, openEntry, readEntries, removeEntry, sealTree, within } from '../tree/index.ts'
 
 /** A new record has this name until `protectSeedDirectory` is called. */
 const FIXED_NAME = 'files.json'
@@ -48,6 +48,20 @@ export async function protectSeedDirectory(volume: number): Promise<void> {
   if (!names.includes(FIXED_NAME)) return
   for (const outdated of names.filter((name) => RANDOM_NAME.test(name))) await removeEntry(directory, outdated)
   renameSync(within(directory, FIXED_NAME), within(directory, `files-${randomUUID()}.json`))
+}
+
+/**
+ * Removes the record from a copy of another stack's volume. That stack's tasks may have changed the project's files,
+ * and only a volume without a record gets all of them again.
+ *
+ * @param copy a local directory that no task has mounted yet
+ * @throws the system's error
+ */
+export async function removeSeedDirectory(copy: string): Promise<void> {
+  using volume = sealTree(copy, 'write')
+  // A file of this name is no record, but belongs to `finishCopy`.
+  const found = lstatSync(within(volume.fd, SEED_DIRECTORY), { throwIfNoEntry: false })
+  if (found?.isDirectory() === true) await removeEntry(volume.fd, SEED_DIRECTORY)
 }
 
 /** A needless call would count as a change of the volume, and cause a restore point. */
