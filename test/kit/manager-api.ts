@@ -41,6 +41,8 @@ import { runHandlers } from '../../src/manager/stacks/runs/index.ts'
 import { unavailable } from '../../src/shared/base/errors.ts'
 import { tagHandlers } from '../../src/manager/stacks/tags/index.ts'
 
+const refuseCall = (): Promise<never> => Promise.reject(unavailable('no-node', 'there are no nodes'))
+
 /** The digest of all images whose names begin with `known`. Other images do not exist. */
 export const DIGEST = `sha256:${'a'.repeat(64)}`
 
@@ -171,7 +173,7 @@ export class ManagerApi implements AsyncDisposable {
         findImageConfig: async () => undefined,
         ...services,
         networks,
-        peers: { askAll: async () => [], call: () => Promise.reject(unavailable('no-node', 'there are no nodes')) },
+        peers: { askAll: async () => [], call: refuseCall, stream: refuseCall },
       }),
       ...taskRoutes({ control, localNodeId: () => 'node1' }),
       ...nodeRoutes({ control }),

@@ -3,10 +3,14 @@ import * as z from 'zod/mini'
 import { unavailable } from '../../shared/base/errors.ts'
 import { toPlainText } from '../../shared/base/safe-text.ts'
 import type { AccessLogEntry, NodeHttpReport } from '../../shared/api-types/http.ts'
+import { listOf } from '../../shared/peer/calls/declaration.ts'
+
+/** The largest `tail` that a user can ask for. */
+const MAX_LOG_ENTRIES = 10_000
 
 /** Texts end up on a terminal, where control characters are commands. */
 const text = z.string().check(z.overwrite(toPlainText))
-const texts = z.array(text)
+const texts = listOf(text)
 const number = z.number()
 
 const ROUTE = z.object({
@@ -22,7 +26,7 @@ const ROUTE = z.object({
   HealthyTasks: number,
   RequestsPerSecond: number,
   ErrorsPerSecond: number,
-  Latencies: z.array(z.tuple([number, number])),
+  Latencies: listOf(z.tuple([number, number])),
 })
 
 const LOG_ENTRY = z.object({
@@ -45,5 +49,5 @@ const parser =
     return result.data
   }
 
-export const parseReport = parser<NodeHttpReport>(z.object({ Problem: text, Warnings: texts, Routes: z.array(ROUTE) }))
-export const parseLog = parser<readonly AccessLogEntry[]>(z.array(LOG_ENTRY))
+export const parseReport = parser<NodeHttpReport>(z.object({ Problem: text, Warnings: texts, Routes: listOf(ROUTE) }))
+export const parseLog = parser<readonly AccessLogEntry[]>(listOf(LOG_ENTRY, MAX_LOG_ENTRIES))

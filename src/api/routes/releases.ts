@@ -18,7 +18,7 @@ import { badRelease, desiredStackFromJson } from '../convert/releases.ts'
 import type { ApiRoute } from '../route.ts'
 import { ownRoute, type Caller, type RouteCall } from '../own-route.ts'
 import { runDataChecks } from './data-checks.ts'
-import { createRelease, findHostPaths } from './host-directories.ts'
+import { createRelease, findHostPaths, type HostDirectoryDeps } from './host-directories.ts'
 import { findEmptyData } from './empty-data.ts'
 import { readSharedNetwork, type SharedNetworkDeps } from './networks.ts'
 import { findOpenPorts } from './open-ports.ts'
@@ -30,7 +30,7 @@ import type { ReleaseCaller } from './tag-lookups.ts'
 
 export interface ReleaseRouteDeps extends ReleaseImageDeps, Pick<ServiceRouteDeps, 'localNetworkName'> {
   readonly networks: SharedNetworkDeps
-  readonly peers: ReleaseImageDeps['peers'] & SeedChangeDeps['peers']
+  readonly peers: ReleaseImageDeps['peers'] & SeedChangeDeps['peers'] & HostDirectoryDeps['peers']
 }
 
 /** It is the start of names of services and networks. */

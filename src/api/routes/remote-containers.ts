@@ -18,6 +18,7 @@ import {
   unavailable,
   invalidArgument,
 } from '../../shared/base/errors.ts'
+import { parseLimitedJson } from '../../shared/base/limited-json.ts'
 import { SHORT_ID_LENGTH } from '../../shared/base/ids.ts'
 import type { ContainerSummary } from '../../shared/api-types/containers.ts'
 import { readAtMost } from '../../shared/base/streams.ts'
@@ -287,8 +288,9 @@ export async function readJson(body: Readable, limitBytes = MAX_REPLY_BYTES): Pr
   const tooLarge = (): Error => unavailable('node-answer', 'the response of the other node is too large')
   const bytes = await readAtMost(body, limitBytes, tooLarge)
   try {
-    return JSON.parse(bytes.toString()) as Record<string, unknown>
+    return parseLimitedJson(bytes) as Record<string, unknown>
   } catch (error) {
+    if (!(error instanceof SyntaxError)) throw tooLarge()
     throw unavailable('node-answer', 'the response of the other node is not valid JSON', { cause: error })
   }
 }

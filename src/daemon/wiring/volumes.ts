@@ -9,8 +9,10 @@ import type { DiskCleanup } from '../../shared/disk/contract.ts'
 import { hasMovedCopyExpired } from '../../shared/disk/retention.ts'
 import type { ContainerEngine } from '../../engine/index.ts'
 import { WITHIN_SOURCE } from '../../shared/service-spec/data-mounts.ts'
+import { SEED_ORDER, SEED_TIMEOUT_MS } from '../../shared/peer/calls/volumes.ts'
 import type { Peers } from '../../shared/peer/index.ts'
-import { mayHang, runFileJob } from '../../runtime/file-jobs/index.ts'
+import { readMessage, sendMessage } from '../../shared/peer/messages.ts'
+import { mayHang, runFileJob, runLimitedJob } from '../../runtime/file-jobs/index.ts'
 import type { Volumes } from '../../runtime/volume/index.ts'
 import type { FeatureContext } from '../../worker/features/contract.ts'
 import type { VolumeComponents, VolumeExtension } from '../../worker/volumes/index.ts'
@@ -93,15 +95,12 @@ export function createDirectoryResponder(
     await runFileJob('createHostDirectory', { path, owner }, { clock, signal, mayHang: mayHang(path) })
     return {}
   })
-  peers.onCall('seed.versions', async ({ volume }, { signal }) => {
+  peers.onStream('seed.compare', async ({ volume }, context) => {
+    const socket = context.accept()
+    const order = await readMessage(socket, SEED_ORDER)
     const target = volumes.cluster.find(volume)?.path
-    return target ? await runFileJob('readSeedVersions', target, { clock, signal, mayHang: mayHang(target) }) : []
-  })
-  peers.onCall('seed.describe', async ({ volume, paths }, { signal }) => {
-    const target = volumes.cluster.find(volume)?.path
-    return target
-      ? await runFileJob('describeFiles', { target, paths }, { clock, signal, mayHang: mayHang(target) })
-      : []
+    const signal = AbortSignal.any([context.signal, AbortSignal.timeout(SEED_TIMEOUT_MS)])
+    sendMessage(socket, await runLimitedJob('compareSeed', { ...order, target }, { clock, signal }))
   })
   return {}
 }

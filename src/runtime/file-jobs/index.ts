@@ -8,7 +8,7 @@
  * Callers must pass the result of `mayHang(path)` to `runFileJob`, and make no system call on that path themselves.
  */
 import { runInProcess, type JobProcessOptions } from './launch.ts'
-import { perform, type JobName, type JobRequest, type JobResult } from './table.ts'
+import { perform, type JobName, type JobRequest, type JobResult, type LimitedJobName } from './table.ts'
 
 export type { LinkRules, PathStat } from '../copy-jobs/index.ts'
 export { checkLink, isWithin, type BindSource } from './bind-sources.ts'
@@ -27,11 +27,24 @@ export interface JobOptions extends JobProcessOptions {
  *
  * @throws the job's error; deadline-exceeded `file-system-hangs`; the signal's reason
  */
-export async function runFileJob<Name extends JobName>(
+export async function runFileJob<Name extends Exclude<JobName, LimitedJobName>>(
   name: Name,
   request: JobRequest<Name>,
   options: JobOptions,
 ): Promise<JobResult<Name>> {
-  const result = options.mayHang ? runInProcess(name, request, options) : perform(name, request, options)
+  const result = options.mayHang ? runInProcess({ name, request }, options) : perform(name, request, options)
   return (await result) as JobResult<Name>
+}
+
+/**
+ * Runs a job in its own process, with a limited heap. The kernel kills that process first if the node lacks memory.
+ *
+ * @throws as `runFileJob`; internal `file-job-lost` if the job needs too much memory
+ */
+export async function runLimitedJob<Name extends LimitedJobName>(
+  name: Name,
+  request: JobRequest<Name>,
+  options: JobProcessOptions,
+): Promise<JobResult<Name>> {
+  return (await runInProcess({ name, request, isLimited: true }, options)) as JobResult<Name>
 }

@@ -15,6 +15,10 @@ const PROGRAM = join(import.meta.dirname, import.meta.filename.endsWith('.ts') ?
 const REPORT_TIMEOUT_MS = 60_000
 /** A process needs some 50 MB. It keeps its slot until it has ended, because a FUSE server can delay even SIGKILL. */
 const slots = pLimit(32)
+/** Users can ask for any number of plans. Their jobs wait in a separate queue, so that they delay no container. */
+const planSlots = pLimit(4)
+/** A limited job fails beyond this size. The records of the largest projects need less than half of it. */
+const MAX_HEAP_MB = 384
 
 export interface JobProcessOptions extends JobStreams {
   readonly clock: Clock
@@ -24,11 +28,13 @@ export interface JobProcessOptions extends JobStreams {
 export interface FileJobMessage {
   readonly name: JobName
   readonly request: unknown
+  readonly isLimited?: boolean
 }
 
-export function runInProcess(name: JobName, request: unknown, options: JobProcessOptions): Promise<unknown> {
+export function runInProcess(message: FileJobMessage, options: JobProcessOptions): Promise<unknown> {
   const job = new JobProcess(options)
-  void slots(() => job.run({ name, request }))
+  const queue = message.name === 'compareSeed' ? planSlots : slots
+  void queue(() => job.run(message))
   return untilAborted(job.result.promise, job.failed)
 }
 
@@ -64,7 +70,8 @@ class JobProcess {
   #start(job: FileJobMessage): ChildProcess {
     // The child's `alive` reports need libuv's pool. With only one thread in it, a hanging call stops the reports.
     const env = { ...process.env, UV_THREADPOOL_SIZE: '1' }
-    const child = guardSpawn(fork(PROGRAM, { execArgv: [], env, stdio: ['ignore', 'ignore', 'ignore', 'ipc', 'pipe'] }))
+    const execArgv = job.isLimited ? [`--max-old-space-size=${MAX_HEAP_MB}`, '--max-semi-space-size=8'] : []
+    const child = guardSpawn(fork(PROGRAM, { execArgv, env, stdio: ['ignore', 'ignore', 'ignore', 'ipc', 'pipe'] }))
     const bytes = child.stdio[4] as Duplex
     // Ignore errors of the pipe. If the child stops reading, its report has the real error.
     bytes.on('error', () => undefined)

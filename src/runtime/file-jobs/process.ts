@@ -1,6 +1,6 @@
 /** The program that performs one job for launch.ts. It ends after the job, or when essaimd ends. */
 import { once } from 'node:events'
-import { access } from 'node:fs/promises'
+import { access, writeFile } from 'node:fs/promises'
 import { Socket } from 'node:net'
 import { PassThrough, Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
@@ -15,7 +15,8 @@ function send(report: Report): Promise<unknown> {
   return new Promise((resolve) => process.send?.(report, resolve))
 }
 
-async function work({ name, request }: FileJobMessage): Promise<void> {
+async function work({ name, request, isLimited }: FileJobMessage): Promise<void> {
+  if (isLimited) await writeFile('/proc/self/oom_score_adj', '1000')
   const bytes = new Socket({ fd: BYTES_FD, allowHalfOpen: true })
   const result = await perform(name, request, { upload: bytes.pipe(new PassThrough()) })
   if (result instanceof Object && 'archive' in result && result.archive instanceof Readable) {

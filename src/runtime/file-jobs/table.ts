@@ -13,7 +13,7 @@ import { createHostDirectory, describeHostPath } from './host-directories.ts'
 import { findDirectoriesWith } from './marked-directories.ts'
 import { measureSpace, measureWritten } from './space.ts'
 import { writeSeed } from '../volume/seed.ts'
-import { describeFiles, readSeedVersions } from '../volume/seed-record.ts'
+import { compareSeed } from '../volume/seed-comparison.ts'
 
 export interface JobStreams {
   readonly upload?: Readable | undefined
@@ -26,8 +26,7 @@ const JOBS = {
   putArchive,
   copyUp,
   writeSeed,
-  readSeedVersions,
-  describeFiles,
+  compareSeed,
   mountDevice,
   bindPart,
   unmount: (path: string) => unmount(path, MNT_DETACH),
@@ -65,6 +64,8 @@ const JOBS = {
 }
 
 export type JobName = keyof typeof JOBS
+/** These jobs compute on a record that a container can write, so they must never run in essaimd's process. */
+export type LimitedJobName = 'writeSeed' | 'compareSeed'
 export type JobRequest<Name extends JobName> = Parameters<(typeof JOBS)[Name]>[0]
 export type JobResult<Name extends JobName> = Awaited<ReturnType<(typeof JOBS)[Name]>>
 

@@ -1,6 +1,6 @@
 /**
  * Reads and writes the record of the files that a volume has got from its project. The record lies in the volume, so it
- * stays true through moves, restores and copies. Tasks can change it, like all other files there.
+ * stays true through moves and restores. Tasks can change it, like all other files there.
  */
 import { hash, createHash } from 'node:crypto'
 import { closeSync, fstatSync, fsyncSync, openSync, renameSync, writeFileSync } from 'node:fs'
@@ -11,6 +11,7 @@ import {
   isSeedManifest,
   MANIFEST_FILE,
   MAX_SEED_FILES,
+  MAX_SEED_VERSIONS,
   MAX_SHIPPED_BYTES,
   SEED_DIRECTORY,
   toFileEntry,
@@ -21,8 +22,9 @@ import {
   type SeedVersion,
 } from '../../shared/api-types/seeds.ts'
 import { hasCode, invalidArgument, systemErrorCode, unlessErrno, unlessMalformed } from '../../shared/base/errors.ts'
+import { parseLimitedJson } from '../../shared/base/limited-json.ts'
 import { OPEN_PATH, openContent, openFileInRoot, openInRoot, readAt, readLink } from '../tree/index.ts'
-import { PATH_MAX, removeEntry, RESOLVE_NO_SYMLINKS, sealTree, toBytes, within } from '../tree/index.ts'
+import { PATH_MAX, removeEntry, RESOLVE_NO_SYMLINKS, toBytes, within } from '../tree/index.ts'
 import { openDirectoryAt, openEntry } from '../tree/index.ts'
 import { findRecordName } from './seed-directory.ts'
 
@@ -34,11 +36,11 @@ export interface SeedRecord {
   readonly pendingManifest?: SeedManifest | undefined
 }
 
-/** As many as a stack keeps releases. */
-const MAX_VERSIONS = 10
-/** The versions must fit into a reply to a manager. Older ones are left out, and a larger record counts as missing. */
+/** Older versions are left out. */
 const MAX_EARLIER_BYTES = 4 << 20
+/** A record beyond either limit counts as missing. */
 const MAX_RECORD_BYTES = 32 << 20
+const MAX_RECORD_VALUES = 2_000_000
 /** A task can create any number of huge sparse files. Beyond this many bytes, a file counts as changed. */
 const MAX_HASHED_BYTES = 4 * MAX_SHIPPED_BYTES
 const MAX_MANIFEST_BYTES = 8 << 20
@@ -70,7 +72,7 @@ function isVersion(value: unknown): value is SeedVersion {
 
 function isRecord(value: unknown): value is SeedRecord {
   const { versions, pending = [], pendingManifest } = Object(value) as Record<string, unknown>
-  if (!Array.isArray(versions) || versions.length > MAX_VERSIONS) return false
+  if (!Array.isArray(versions) || versions.length > MAX_SEED_VERSIONS) return false
   return versions.every(isVersion) && isFilePairs(pending) && isOptionalManifest(pendingManifest)
 }
 
@@ -102,18 +104,20 @@ export async function readRecord(volume: number): Promise<SeedRecord> {
     if (size > MAX_RECORD_BYTES) return NO_RECORD
     const content = Buffer.alloc(size)
     await readAt(fd, content, 0)
-    const record = JSON.parse(content.toString()) as Partial<SeedRecord> | null
+    const record = parseLimitedJson(content, MAX_RECORD_VALUES)
     return isRecord(record) ? record : NO_RECORD
   } catch (error) {
     const isAbsent = ['ENOENT', 'ENOTDIR', 'ELOOP'].includes(systemErrorCode(error) ?? '')
-    if (isAbsent || error instanceof SyntaxError || hasCode(error, 'not-a-file')) return NO_RECORD
+    const isDestroyed =
+      error instanceof SyntaxError || hasCode(error, 'not-a-file') || hasCode(error, 'too-many-values')
+    if (isAbsent || isDestroyed) return NO_RECORD
     throw error
   }
 }
 
 /** Replaces the record atomically and durably. @param directory the open `SEED_DIRECTORY` */
 export async function writeRecord(directory: number, { versions, ...rest }: SeedRecord): Promise<void> {
-  const [current, ...earlier] = versions.slice(0, MAX_VERSIONS)
+  const [current, ...earlier] = versions.slice(0, MAX_SEED_VERSIONS)
   while (JSON.stringify(earlier).length > MAX_EARLIER_BYTES) earlier.pop()
   const name = await findRecordName(directory)
   const temporary = `${name}.new`
@@ -187,25 +191,4 @@ export async function findCurrentVersion(volume: number, record: SeedRecord): Pr
   if (record.pending === undefined) return recorded
   const change = new SeedChange(recorded, { image: '', files: record.pending, manifest: record.pendingManifest })
   return change.toInterrupted(await new FileDescriber().list(volume, change.affected))
-}
-
-/**
- * Returns the versions that a volume has recorded. The first is the current one, and always has `kept`.
- * @throws the system's error
- */
-export async function readSeedVersions(target: string): Promise<readonly SeedVersion[]> {
-  using volume = sealTree(target, 'read')
-  const record = await readRecord(volume.fd)
-  const current = await findCurrentVersion(volume.fd, record)
-  const earlier = record.versions.filter((version) => version !== current)
-  return [{ ...current, kept: current.kept ?? [] }, ...earlier].slice(0, MAX_VERSIONS)
-}
-
-/** Returns what a volume has at these paths. @throws the system's error */
-export async function describeFiles(request: {
-  readonly target: string
-  readonly paths: readonly string[]
-}): Promise<FilePairs> {
-  using volume = sealTree(request.target, 'read')
-  return [...(await new FileDescriber().list(volume.fd, request.paths.filter(isSeedPath)))]
 }

@@ -17,7 +17,7 @@ import {
 import { newLocalId } from '../../shared/base/ids.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import { quarantined } from '../../shared/base/quarantine.ts'
-import { adaptOwners, mayHang, runFileJob } from '../file-jobs/index.ts'
+import { adaptOwners, mayHang, runFileJob, runLimitedJob } from '../file-jobs/index.ts'
 import { booleanFilter, labelsMatch } from '../image/filters.ts'
 import { treeSize } from '../layers/changes.ts'
 import { createClusterDisk, type RetiredCopies } from './cluster-disk.ts'
@@ -433,8 +433,7 @@ export class Volumes implements VolumeService {
   async seed(name: string, request: Parameters<VolumeService['seed']>[1]): Promise<void> {
     await this.#volumes.changes.run(name, async () => {
       const target = mountPointOf(this.#need(name))
-      const options = { mayHang: mayHang(target), clock: this.#clock }
-      const keptIn = await runFileJob('writeSeed', { ...request, target }, options)
+      const keptIn = await runLimitedJob('writeSeed', { ...request, target }, { clock: this.#clock })
       if (keptIn !== undefined) this.#logger.warn({ volume: name, keptIn }, "the project's files replace a task's")
     })
   }

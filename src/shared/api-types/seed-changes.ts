@@ -61,8 +61,9 @@ export class SeedChange {
     const isFileNow = (path: string): boolean => (this.after.get(path) ?? DIRECTORY_ENTRY) !== DIRECTORY_ENTRY
     const isDisplaced = (path: string): boolean => listDirectoriesAbove(path).some(isFileNow)
     this.deleted = missing.filter((path) => !spared.has(path))
-    this.kept = missing.filter((path) => spared.has(path) && !isDisplaced(path))
     this.#displaced = missing.filter((path) => spared.has(path) && isDisplaced(path))
+    const displaced = new Set(this.#displaced)
+    this.kept = missing.filter((path) => spared.has(path) && !displaced.has(path))
 
     const sent = [...this.after.keys()].filter((path) => this.#differs(path) || this.#keptBefore.has(path))
     this.affected = [...sent, ...this.deleted].sort()
@@ -180,10 +181,12 @@ export class SeedChange {
     const { manifest } = this.#next
     // Without a manifest, nothing says what the project has. Then only what releases have created is deleted.
     const hasOrIgnores = manifest ? createProjectLookup(manifest) : (path: string) => this.#preexisting.has(path)
+    // A forged record implies millions of directories that it does not list.
+    const isRecorded = (path: string): boolean => this.before.has(path)
     const spared = new Set<string>()
     for (const path of missing) {
       if (this.#originBefore(path) === 'tracked' && !hasOrIgnores(path, !this.wasFile(path))) continue
-      for (const each of [path, ...listDirectoriesAbove(path)]) spared.add(each)
+      for (const each of [path, ...listDirectoriesAbove(path).filter(isRecorded)]) spared.add(each)
     }
     return spared
   }
@@ -218,5 +221,8 @@ function createProjectLookup(manifest: SeedManifest): (path: string, isDirectory
 }
 
 /** Returns `a` and `a/b` for `a/b/c`. */
-const listDirectoriesAbove = (path: string): readonly string[] =>
-  [...path.matchAll(/\//g)].map(({ index }) => path.slice(0, index))
+function listDirectoriesAbove(path: string): readonly string[] {
+  const directories: string[] = []
+  for (let end = path.indexOf('/'); end >= 0; end = path.indexOf('/', end + 1)) directories.push(path.slice(0, end))
+  return directories
+}

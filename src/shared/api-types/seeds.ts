@@ -13,6 +13,8 @@ export const SEED_DIRECTORY = '.essaim'
 export const MANIFEST_FILE = SEED_DIRECTORY
 /** A node holds the lists of several versions in memory. */
 export const MAX_SEED_FILES = 50_000
+/** A volume records as many versions as a stack keeps releases. */
+export const MAX_SEED_VERSIONS = 10
 /** Every node that runs the service gets a copy of each version. Larger directories are usually data. */
 export const MAX_SHIPPED_BYTES = 256 << 20
 
@@ -50,6 +52,35 @@ export interface SeedVersion {
   /** For the version that a volume has: the paths that the volume had before a release sent them. */
   readonly preexisting?: readonly string[] | undefined
 }
+
+/** What a manager asks a node to compare with a volume. */
+export interface SeedOrder {
+  /** Without a version, the node reports on the worst case. */
+  readonly version?: SeedVersion | undefined
+  /** The node also reports on each version that the volume has recorded, because only the leader knows the target. */
+  readonly isRollback: boolean
+}
+
+/** What one version would change in a volume. `SeedChange` in proto/releases.proto explains the fields. */
+export interface SeedReport {
+  readonly image: string
+  readonly isExact: boolean
+  readonly conflicts: readonly string[]
+  readonly conflictCount: number
+  readonly deleted: readonly string[]
+  readonly deletedCount: number
+  readonly written: readonly string[]
+  readonly writtenCount: number
+  readonly replaced: readonly string[]
+  readonly replacedCount: number
+  readonly kept: readonly string[]
+  readonly keptCount: number
+  readonly equivalentImage: string
+  readonly isEmpty: boolean
+}
+
+/** A node shortens what exceeds these limits, and a manager refuses it. */
+export const SEED_REPORT_LIMITS = { paths: 20, pathLength: 200, imageLength: 1_000 }
 
 const isTexts = (value: unknown): boolean => Array.isArray(value) && value.every((each) => typeof each === 'string')
 

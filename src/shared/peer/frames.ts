@@ -5,6 +5,7 @@
  */
 import type { Socket } from 'node:net'
 import { EssaimError, ERROR_CLASSES, messageOf, resourceExhausted, type ErrorClass } from '../base/errors.ts'
+import { parseLimitedJson } from '../base/limited-json.ts'
 
 /** ALPN name of this protocol. */
 export const CALL_PROTOCOL = 'essaim-peer/1'
@@ -13,6 +14,11 @@ export const HTTP_PROTOCOL = 'http/1.1'
 /** Small, because a request is read before it is authorised. */
 export const MAX_REQUEST_BYTES = 64 * 1024
 export const MAX_REPLY_BYTES = 16 * 1024 * 1024
+/** The rest of another node's error text is dropped, because managers search such texts for secrets, and log them. */
+const MAX_ERROR_LENGTH = 64 * 1024
+const MAX_FACTS = 32
+
+export const shortenError = (text: string): string => text.slice(0, MAX_ERROR_LENGTH)
 
 /** A request has `call` and `request`, or `stream` and `request`. A response has `reply` or `error`. */
 export type Frame = Readonly<Partial<Record<'call' | 'stream' | 'request' | 'reply' | 'error', unknown>>>
@@ -30,12 +36,12 @@ export function encodeFrame(frame: Frame, maxBytes: number): Buffer {
 
 /**
  * Reads one frame, and leaves later bytes in the socket. To stop waiting, destroy the socket.
- * @throws resource-exhausted `message-too-large`; an error if the message is no JSON object
+ * @throws resource-exhausted `message-too-large`, `too-many-values`; an error if the message is no JSON object
  */
 export async function readFrame(socket: Socket, maxBytes: number): Promise<Frame> {
   const length = (await readBytes(socket, 4)).readUInt32BE()
   if (length > maxBytes) throw tooLarge(maxBytes)
-  const frame: unknown = length === 0 ? null : JSON.parse((await readBytes(socket, length)).toString())
+  const frame: unknown = length === 0 ? null : parseLimitedJson(await readBytes(socket, length))
   if (typeof frame !== 'object' || frame === null) throw new Error('the message is not a JSON object')
   return frame
 }
@@ -64,13 +70,19 @@ export function toWireError(thrown: unknown): object {
 /** Rebuilds the error of another node. Fields with a wrong type get a default. */
 export function parseWireError(wire: unknown): EssaimError {
   const { class: errorClass, code, message, facts, hint, retryable } = Object(wire) as Record<string, unknown>
-  const plainFacts = Object.entries(Object(facts) as object).filter(([, value]) => typeof value !== 'object')
   return new EssaimError({
     class: ERROR_CLASSES.includes(errorClass as ErrorClass) ? (errorClass as ErrorClass) : 'internal',
-    code: typeof code === 'string' ? code : 'call-failed',
-    message: typeof message === 'string' ? message : 'the call failed on the other node',
-    facts: Object.fromEntries(plainFacts),
-    ...(typeof hint === 'string' && { hint }),
+    code: typeof code === 'string' ? shortenError(code) : 'call-failed',
+    message: typeof message === 'string' ? shortenError(message) : 'the call failed on the other node',
+    facts: parseFacts(facts),
+    ...(typeof hint === 'string' && { hint: shortenError(hint) }),
     ...(typeof retryable === 'boolean' && { retryable }),
   })
+}
+
+function parseFacts(facts: unknown): EssaimError['facts'] {
+  // A string or an array would give an entry for each of its millions of elements.
+  if (typeof facts !== 'object' || facts === null || Array.isArray(facts)) return {}
+  const plain = Object.entries(facts).filter(([, value]) => typeof value !== 'object')
+  return Object.fromEntries(plain.slice(0, MAX_FACTS))
 }

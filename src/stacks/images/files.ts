@@ -6,7 +6,7 @@ import { sendTree, type FileStore } from '../file-trees/index.ts'
 import { MISSING_FILES } from '../../shared/peer/calls/builds.ts'
 import type { RequestOf, StreamContext } from '../../shared/peer/index.ts'
 import type { ImageComponents } from './contract.ts'
-import { readMessage, sendError, sendMessage } from './frames.ts'
+import { readMessage, sendError, sendMessage } from '../../shared/peer/messages.ts'
 
 type Tree = RequestOf<'files.has'>
 

@@ -9,7 +9,7 @@ import type { KeepOrder } from '../../shared/peer/calls/builds.ts'
 import { digestIn } from '../../shared/releases/built-images.ts'
 import type { ImageParts } from './parts.ts'
 import { copyImage } from './delivery.ts'
-import { readMessage, sendMessage } from './frames.ts'
+import { readMessage, sendMessage } from '../../shared/peer/messages.ts'
 import { findObsolete, hasNoRegistry, planKeepers, type ImageInventory, type KeepPlan } from './keep-plan.ts'
 
 interface Inventory extends ImageInventory {

@@ -12,7 +12,7 @@ import { Checkouts } from './checkout.ts'
 import { BUILD_ORDER, type BuildEvent, type BuildOrder } from '../../shared/peer/calls/builds.ts'
 import type { RequestOf, StreamContext } from '../../shared/peer/index.ts'
 import type { ImageParts } from './parts.ts'
-import { readMessage, sendMessage } from './frames.ts'
+import { readMessage, sendMessage } from '../../shared/peer/messages.ts'
 import { RedactedOutput } from './output.ts'
 import { runBuild } from './run-build.ts'
 

@@ -9,7 +9,7 @@ import { KEEP_ORDER, type BuildOrder, type FetchOrder } from '../../shared/peer/
 import type { ReplyOf, StreamContext } from '../../shared/peer/index.ts'
 import type { ImageService, ResolvedImage } from '../../runtime/image/index.ts'
 import type { ImageParts } from './parts.ts'
-import { readMessage, sendMessage } from './frames.ts'
+import { readMessage, sendMessage } from '../../shared/peer/messages.ts'
 import { readKept, writeKept } from './kept-file.ts'
 import { isStageTag } from './keep-plan.ts'
 

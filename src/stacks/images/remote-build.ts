@@ -18,7 +18,7 @@ import { parseReference } from '../../runtime/image/index.ts'
 import { chooseBase } from './bases.ts'
 import type { ImageParts } from './parts.ts'
 import { queryImagePresence, chooseSources, copyImage, locateImage, toSource, waitForSpareCopies } from './delivery.ts'
-import { readMessage, sendMessage } from './frames.ts'
+import { readMessage, sendMessage } from '../../shared/peer/messages.ts'
 import { computeLimits } from './limits.ts'
 
 export interface RemoteBuild extends BuildStep {

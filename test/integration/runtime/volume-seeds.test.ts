@@ -7,6 +7,10 @@ import { dirname, join } from 'node:path'
 import { after, test } from 'node:test'
 import fc from 'fast-check'
 import { MANIFEST_FILE, type SeedManifest } from '../../../src/shared/api-types/seeds.ts'
+import { systemClock } from '../../../src/shared/base/clock.ts'
+import { parseMessage } from '../../../src/shared/peer/calls/index.ts'
+import { SEED_REPORTS } from '../../../src/shared/peer/calls/volumes.ts'
+import { runLimitedJob } from '../../../src/runtime/file-jobs/index.ts'
 import { writeSeed, type SeedRequest } from '../../../src/runtime/volume/seed.ts'
 
 /** By path. A text that starts with `->` is a link. */
@@ -123,6 +127,21 @@ test("no link of a task is followed, also not in the place of the record, and no
     assert.equal(fs.statSync(join(outside, 'sub')).uid, 0)
     assert.deepEqual([read(volume)['a/victim'], read(volume)['file']], ['2', '2'])
   }
+})
+
+test("a forged record gives a report that fits a manager's limits", async () => {
+  const files = Array.from({ length: 100 }, (_, index) => [String(index).padEnd(250, 'x'), 'f1'])
+  const versions = new Array(10).fill({ image: 'x'.repeat(10_000), files })
+  const target = write({ '.essaim/files.json': JSON.stringify({ versions }) })
+  const reply = await runLimitedJob('compareSeed', { target, isRollback: true }, { clock: systemClock() })
+  const worstCase = parseMessage(SEED_REPORTS, reply, 'bad-reply', 'reply').at(-1)
+  assert.deepEqual([worstCase?.written.length, worstCase?.writtenCount], [20, 100])
+})
+
+test('a record with too many objects for the heap counts as missing, so the next task starts', async () => {
+  const target = write({ '.essaim/files.json': `[${'{},'.repeat(11_000_000)}{}]` })
+  await runLimitedJob('writeSeed', { target, source: toSource({ page: '1' }) }, { clock: systemClock() })
+  assert.deepEqual(read(target), { page: '1' })
 })
 
 test("the record gets a random name, and stays root's", async () => {

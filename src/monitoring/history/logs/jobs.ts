@@ -2,6 +2,7 @@
 import { spawn } from 'node:child_process'
 import type { Readable } from 'node:stream'
 import { resourceExhausted } from '../../../shared/base/errors.ts'
+import { parseLimitedJson } from '../../../shared/base/limited-json.ts'
 import { guardSpawn } from '../../../shared/base/program.ts'
 import type { LogJob } from './contract.ts'
 
@@ -64,7 +65,7 @@ export async function* readJsonLines<T>(stream: AsyncIterable<Buffer>): AsyncGen
   let bytes = 0
   for await (let chunk of stream) {
     for (let end = chunk.indexOf(NEWLINE); end >= 0; end = chunk.indexOf(NEWLINE)) {
-      yield JSON.parse(Buffer.concat([...parts, chunk.subarray(0, end)]).toString()) as T
+      yield parseLimitedJson(Buffer.concat([...parts, chunk.subarray(0, end)])) as T
       parts = []
       bytes = 0
       chunk = chunk.subarray(end + 1)

@@ -1,6 +1,6 @@
 /** The calls of backups and restores. */
 import * as z from 'zod/mini'
-import { listOf, MANAGERS, NODES, NOTHING, TEXTS, type CallTable, type MessageOf } from './declaration.ts'
+import { ERROR_TEXT, listOf, MANAGERS, NODES, NOTHING, TEXTS, type CallTable, type MessageOf } from './declaration.ts'
 
 /** Lets one node use one repository, for one job. */
 const PERMIT = z.object({ token: z.string(), password: z.string() })
@@ -36,9 +36,9 @@ const SAVE_REPLY = z.object({
   /** The parts of `sizes` that are holes of sparse files. */
   holes: z.optional(listOf(SIZE_BYTES)),
   /** See `Backup.stray`. */
-  strays: z.optional(listOf(z.nullable(z.object({ path: z.string(), mount: z.string(), file: z.string() })))),
+  strays: z.optional(listOf(z.nullable(z.object({ path: ERROR_TEXT, mount: ERROR_TEXT, file: ERROR_TEXT })))),
   /** See `Backup.badLink`; '' for a volume without one. */
-  badLinks: z.optional(TEXTS),
+  badLinks: z.optional(listOf(ERROR_TEXT)),
   /** How long after the request the data was captured. */
   capturedAfterMs: z.number().check(z.nonnegative()),
 })
@@ -66,7 +66,7 @@ const TEST_REQUEST = z.object({
 export type RestoreTestRequest = MessageOf<typeof TEST_REQUEST>
 
 /** See `RestoreTest` in proto/objects.proto. In the order of the request. */
-const TEST_REPLY = listOf(z.object({ kind: z.enum(['files', 'service', 'dump']), error: z.string() }))
+const TEST_REPLY = listOf(z.object({ kind: z.enum(['files', 'service', 'dump']), error: ERROR_TEXT }))
 export type RestoreTestReply = MessageOf<typeof TEST_REPLY>
 
 const JOB_STATE = z.object({

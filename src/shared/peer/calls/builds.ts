@@ -1,6 +1,6 @@
 /** The calls for the images of releases (src/stacks/images). Only managers make them: a worker can ask for nothing. */
 import * as z from 'zod/mini'
-import { ID, listOf, MANAGERS, NOTHING, TEXTS, type CallTable, type MessageOf } from './declaration.ts'
+import { ERROR_TEXT, ID, listOf, MANAGERS, NOTHING, TEXTS, type CallTable, type MessageOf } from './declaration.ts'
 
 const DIGEST = z.string().check(z.regex(/^sha256:[a-f\d]{64}$/))
 const KEY = z.string().check(z.regex(/^[a-f\d]{32,96}$/))
@@ -69,12 +69,12 @@ export const BUILD_EVENT = z.object({
       digest: DIGEST,
       architecture: z.string().check(z.regex(/^\w{1,16}$/)),
       hasTriggers: z.optional(z.boolean()),
-      volumes: z.optional(z.array(z.string())),
+      volumes: z.optional(TEXTS),
     }),
   ),
   failure: z.optional(
     z.object({
-      message: z.string(),
+      message: ERROR_TEXT,
       isOfNode: z.boolean(),
       lacksSpace: z.optional(z.boolean()),
       lacksFiles: z.optional(z.boolean()),

@@ -1,6 +1,7 @@
 /** How a call between nodes is declared. */
 import * as z from 'zod/mini'
 import type { CallerKind } from '../authorisation.ts'
+import { shortenError } from '../frames.ts'
 
 export const NODES: readonly CallerKind[] = ['worker', 'manager']
 export const MANAGERS: readonly CallerKind[] = ['manager']
@@ -51,4 +52,6 @@ export function listOf<Item extends z.ZodMiniType>(item: Item, maxLength = Infin
 export const NOTHING = z.object({})
 /** The id of a node, service, task or volume. */
 export const ID = z.string().check(z.regex(/^[\w-]{1,64}$/))
+/** A text that becomes part of an error message. It is shortened, because a refusal would hide the error. */
+export const ERROR_TEXT = z.pipe(z.string(), z.transform(shortenError))
 export const TEXTS = listOf(z.string())

@@ -1,6 +1,13 @@
 /** The calls for volumes. In a move, the owner responds only to the node to which the volume is moving. */
 import * as z from 'zod/mini'
-import { isSeedManifest, MAX_SEED_FILES, type SeedManifest } from '../../api-types/seeds.ts'
+import {
+  isSeedManifest,
+  MAX_SEED_FILES,
+  MAX_SEED_VERSIONS,
+  SEED_REPORT_LIMITS,
+  type SeedManifest,
+} from '../../api-types/seeds.ts'
+import { toSafeText } from '../../base/safe-text.ts'
 import { listOf, MANAGERS, NODES, NOTHING, TEXTS, type CallTable } from './declaration.ts'
 
 /** When a pass began, by the owner's clock. */
@@ -17,7 +24,9 @@ const PASS = z.object({
 /** A node with more lists only its newest ones. */
 export const MAX_POINTS = 5_000
 
-const DATA = z.object({ folders: TEXTS, volumes: TEXTS })
+/** A reply repeats names of its request, and no request has more. */
+const NAMES = listOf(z.string(), 1_000)
+const DATA = z.object({ folders: NAMES, volumes: NAMES })
 
 const MANUAL_POINT = z.object({ id: z.string(), volumeIds: TEXTS })
 
@@ -39,9 +48,41 @@ const SEED_VERSION = z.object({
   image: z.string(),
   files: FILES,
   manifest: z.optional(z.custom<SeedManifest>(isSeedManifest)),
-  kept: z.optional(FILES),
-  preexisting: z.optional(listOf(z.string(), 2 * MAX_SEED_FILES)),
 })
+
+/** A `SeedOrder`. */
+export const SEED_ORDER = z.object({ isRollback: z.boolean(), version: z.optional(SEED_VERSION) })
+
+/** After this time, the node kills its comparison, and the plan continues without it. */
+export const SEED_TIMEOUT_MS = 20_000
+
+const SEED_IMAGE = z.string().check(z.maxLength(SEED_REPORT_LIMITS.imageLength))
+const SHOWN_PATH = z.pipe(
+  z.string().check(z.maxLength(SEED_REPORT_LIMITS.pathLength)),
+  z.transform((path) => toSafeText(path)),
+)
+const SHOWN_PATHS = listOf(SHOWN_PATH, SEED_REPORT_LIMITS.paths)
+
+/** A `SeedReport`. */
+const SEED_REPORT = z.object({
+  image: SEED_IMAGE,
+  isExact: z.boolean(),
+  conflicts: SHOWN_PATHS,
+  conflictCount: z.uint32(),
+  deleted: SHOWN_PATHS,
+  deletedCount: z.uint32(),
+  written: SHOWN_PATHS,
+  writtenCount: z.uint32(),
+  replaced: SHOWN_PATHS,
+  replacedCount: z.uint32(),
+  kept: SHOWN_PATHS,
+  keptCount: z.uint32(),
+  equivalentImage: SEED_IMAGE,
+  isEmpty: z.boolean(),
+})
+
+/** For the recorded versions, the version without files, and the worst case. */
+export const SEED_REPORTS = listOf(SEED_REPORT, MAX_SEED_VERSIONS + 2)
 
 export const VOLUME_CALLS = {
   /** The reply describes the requested paths that exist on the node. */
@@ -51,14 +92,8 @@ export const VOLUME_CALLS = {
     request: z.object({ path: z.string().check(z.startsWith('/')), uid: z.uint32(), gid: z.uint32() }),
     reply: NOTHING,
   },
-  /** The reply has the versions of a project's files that the volume has recorded, the current one first. */
-  'seed.versions': {
-    callers: MANAGERS,
-    request: z.object({ volume: z.string() }),
-    reply: listOf(SEED_VERSION, 10),
-  },
-  /** The reply says what the volume has at these paths. */
-  'seed.describe': { callers: MANAGERS, request: z.object({ volume: z.string(), paths: TEXTS }), reply: FILES },
+  /** Compares a project's files with a volume. A `SEED_ORDER` follows, and the node responds with `SEED_REPORTS`. */
+  'seed.compare': { callers: MANAGERS, request: z.object({ volume: z.string() }), reply: 'stream' },
   /** The reply lists the requested directories in which the node has files, and the requested volumes that it has. */
   'data.find': { callers: MANAGERS, request: DATA, reply: DATA },
   /**
@@ -78,7 +113,7 @@ export const VOLUME_CALLS = {
   /** Deletes the node's history. The reply is the number of bytes that this has freed. */
   'history.delete': { callers: MANAGERS, request: NOTHING, reply: z.number().check(z.nonnegative()) },
   /** The reply lists the requested volumes and host directories in which the node is sure to have no files. */
-  'data.find-empty': { callers: MANAGERS, request: z.object({ sources: TEXTS }), reply: TEXTS },
+  'data.find-empty': { callers: MANAGERS, request: z.object({ sources: NAMES }), reply: NAMES },
   /** The reply is the volume's size in bytes. */
   'volume.measure': { callers: NODES, request: PASS, reply: z.number().check(z.nonnegative()) },
   'volume.mark': { callers: NODES, request: PASS, reply: PASS_START },

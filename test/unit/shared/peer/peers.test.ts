@@ -112,6 +112,23 @@ describe('calls between nodes', () => {
     await assert.rejects(m1.call('w1', ANY, 'x'.repeat(70_000)), { code: 'message-too-large' })
   })
 
+  test('a reply with too many objects is refused, but the same bytes pass as a text', async (t) => {
+    const { m1, w1 } = await start(t)
+    // The escapes must not hide the objects after them.
+    const objects = ['"\\', ...new Array<object>(1_000_000).fill({})]
+    const asText = JSON.stringify(objects)
+    w1.onCall(ANY, async (form) => (form === 'text' ? asText : objects))
+    await assert.rejects(m1.call('w1', ANY, 'objects'), { code: 'too-many-values' })
+    assert.equal(await m1.call('w1', ANY, 'text'), asText)
+  })
+
+  test("a node's error is shortened, and a list gives it no facts", async (t) => {
+    const { m1, w1 } = await start(t)
+    const hostile = Object.assign(conflict('busy', 'x'.repeat(100_000)), { facts: [1, 2, 3] })
+    w1.onCall(ANY, () => Promise.reject(hostile))
+    await assert.rejects(m1.call('w1', ANY, {}), { message: 'x'.repeat(64 * 1024), facts: {} })
+  })
+
   test("a call that exceeds its timeout fails, and aborts the handler's signal", async (t) => {
     const { m1, w1 } = await start(t)
     const aborted = Promise.withResolvers<unknown>()

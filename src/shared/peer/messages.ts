@@ -1,10 +1,10 @@
-/** Messages on the streams of this directory. */
+/** Sends and reads JSON messages on an open stream, for orders that are too large for a request. */
 import type { Socket } from 'node:net'
 import type * as z from 'zod/mini'
-import { messageOf, unavailable } from '../../shared/base/errors.ts'
-import type { MessageOf } from '../../shared/peer/calls/declaration.ts'
-import { parseMessage } from '../../shared/peer/calls/index.ts'
-import { encodeFrame, MAX_REPLY_BYTES, parseWireError, readFrame, toWireError } from '../../shared/peer/frames.ts'
+import { messageOf, unavailable } from '../base/errors.ts'
+import type { MessageOf } from './calls/declaration.ts'
+import { parseMessage } from './calls/index.ts'
+import { encodeFrame, MAX_REPLY_BYTES, parseWireError, readFrame, toWireError } from './frames.ts'
 
 export function sendMessage(socket: Socket, message: unknown): void {
   if (socket.writable) socket.write(encodeFrame({ reply: message }, MAX_REPLY_BYTES))
