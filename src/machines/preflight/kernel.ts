@@ -20,7 +20,7 @@ interface Feature {
 const NAT = `nft 'table ip probe {
   map m { type inet_proto . inet_service : ipv4_addr . inet_service; }
   chain pre { type nat hook prerouting priority dstnat; dnat ip to meta l4proto . th dport map @m; }
-  chain out { type nat hook output priority -100; dnat to jhash meta random mod 2 map { 0 : 127.0.0.1, 1 : 127.0.0.2 }; }
+  chain out { type nat hook output priority -100; dnat to 127.0.0.1; }
   chain raw { type filter hook prerouting priority raw; ct zone set 1; }
   chain forward { type filter hook forward priority filter; limit rate over 1/second drop; reject with tcp reset;
     tcp flags syn tcp option maxseg size set rt mtu; }
@@ -67,7 +67,14 @@ const FEATURES: readonly Feature[] = [
     name: 'nftables with NAT',
     purpose: 'published ports, load balancing',
     script: NAT,
-    remedy: 'modprobe -a nf_tables nft_chain_nat nft_nat nft_hash nft_ct nft_limit nft_reject_ipv4',
+    remedy: 'modprobe -a nf_tables nft_chain_nat nft_nat nft_ct nft_limit nft_reject_ipv4',
+  },
+  {
+    name: 'nftables with numgen',
+    purpose: 'load balancing in turns instead of at random',
+    script: `nft 'table ip probe { chain c { numgen inc mod 2 == 0 accept; }; }'`,
+    remedy: 'modprobe nft_numgen',
+    optional: true,
   },
   {
     name: 'nftables with fib',

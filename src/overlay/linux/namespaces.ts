@@ -5,6 +5,7 @@
  * returning to the host's namespace fails, the process is aborted. All later steps would otherwise change the wrong
  * namespace.
  */
+import { randomInt } from 'node:crypto'
 import { closeSync, mkdirSync, openSync, rmSync, writeFileSync } from 'node:fs'
 import { dirname } from 'node:path'
 import { abortProcess, libc } from '../../shared/base/libc.ts'
@@ -90,12 +91,19 @@ export class Namespaces {
   /** Whether the kernel supports tables with an owner, and whether this process owns the host's tables. */
   #canOwn = true
   #owning = false
+  #lacksNumgen = false
   /** DNS sockets of containers, which a separate process keeps open as well. */
   readonly held = new HeldSocketQueues()
   /** Open namespaces, least recently used first. */
   readonly #open = new Map<string, Entry>()
   /** Sockets that were used since the last `startBatch`. */
   readonly #used = new Set<RouteSocket>()
+  readonly #chooseFirstTurn: () => number
+
+  /** @param chooseFirstTurn returns `TransactionOptions.firstTurn` for each transaction */
+  constructor(chooseFirstTurn = (): number => randomInt(2 ** 30)) {
+    this.#chooseFirstTurn = chooseFirstTurn
+  }
 
   #entry(path: string): Entry {
     if (path === HOST_NAMESPACE) return this.#host
@@ -196,12 +204,24 @@ export class Namespaces {
   #transact(socket: NetlinkSocket, changes: readonly TableChange[], options: TransactionOptions): boolean {
     const owned = options.owned === true && this.#canOwn
     try {
-      return runTransaction(socket, changes, { ...options, owned })
+      return this.#send(socket, changes, { ...options, owned })
     } catch (thrown) {
       if (!owned || !(thrown instanceof EssaimError) || !UNKNOWN_FLAG.includes(String(thrown.facts.errno))) throw thrown
-      const done = runTransaction(socket, changes, { ...options, owned: false })
+      const done = this.#send(socket, changes, { ...options, owned: false })
       this.#canOwn = false
       return done
+    }
+  }
+
+  /** The kernel of LinuxKit, the base of Docker Desktop, lacks `numgen`. An unknown expression fails with ENOENT. */
+  #send(socket: NetlinkSocket, changes: readonly TableChange[], options: TransactionOptions): boolean {
+    const firstTurn = this.#chooseFirstTurn()
+    try {
+      return runTransaction(socket, changes, { ...options, firstTurn, lacksNumgen: this.#lacksNumgen })
+    } catch (thrown) {
+      if (this.#lacksNumgen || !(thrown instanceof EssaimError) || thrown.facts.errno !== 'ENOENT') throw thrown
+      this.#lacksNumgen = runTransaction(socket, changes, { ...options, lacksNumgen: true })
+      return this.#lacksNumgen
     }
   }
 
@@ -223,7 +243,7 @@ export class Namespaces {
     try {
       const socket = new NetlinkSocket(NETLINK_NETFILTER)
       this.#retired.push(socket)
-      runTransaction(socket, [planFresh(ruleset)])
+      this.#send(socket, [planFresh(ruleset)], {})
       return describeTable(socket, FAMILY_NUMBERS[ruleset.family], ruleset.table).join('\n')
     } finally {
       this.#returnToHost()

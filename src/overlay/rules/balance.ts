@@ -1,7 +1,8 @@
 /** Creates the rules that distribute connections over backends. */
 
 /**
- * Returns the rules of a chain that sends each new connection to a random backend. Returns none without backends.
+ * Returns the rules of a chain that sends new connections to the backends in turn. Returns none without backends.
+ * Each namespace has its own counter, and begins with a random backend (`beginTurnsAt` in linux/nftables).
  *
  * The second rule is for packets that arrive while the kernel replaces the rules. For a moment, the old rule's map has
  * no elements, and its lookup finds nothing. Without another rule, the connection would be refused. So the second rule
@@ -17,8 +18,7 @@ export function balanceRules(backends: readonly string[], port?: number): readon
   const plain = `${guard}dnat to ${first}${suffix}`
   if (backends.length === 1) return [plain]
   const choices = backends.map((backend, index) => `${index} : ${backend}`).join(', ')
-  // `numgen random` would do the same, but the kernel of LinuxKit, the base of Docker Desktop, lacks it.
-  return [`${guard}dnat to jhash meta random mod ${backends.length} map { ${choices} }${suffix}`, plain]
+  return [`${guard}dnat to numgen inc mod ${backends.length} map { ${choices} }${suffix}`, plain]
 }
 
 /**

@@ -212,6 +212,26 @@ describe('a cluster of three hosts', () => {
     assert.deepEqual(names(own), ['w1', 'w2', 'w3'], 'a task reaches itself by its VIP too')
   })
 
+  it('a VIP and the mesh take turns, and do not always begin with the same task', async () => {
+    const firsts = { vip: new Set<string>(), mesh: new Set<string>() }
+    const targets = [
+      [firsts.vip, cluster.netns('d1'), VIP, 80],
+      [firsts.mesh, lab.outside, '198.18.0.11', 8080],
+    ] as const
+    // By chance, 15 rounds would begin with the same task once in five million runs.
+    for (let round = 0; round < 15; round += 1) {
+      cluster.tasks.get('w3')!.serving = false
+      await cluster.program()
+      await cluster.serve('w1', 'w2', 'w3')
+      for (const [seen, client, address, port] of targets) {
+        const responses = await lab.ask(client, 'tcp', address, port, 3)
+        assert.deepEqual(names(responses), ['w1', 'w2', 'w3'])
+        seen.add(names(responses.slice(0, 1)).join())
+      }
+    }
+    assert.ok(firsts.vip.size > 1 && firsts.mesh.size > 1)
+  })
+
   it("the cluster's network resolves names of services, tasks and addresses", () => {
     const at = cluster.netns('d2')
     assert.equal(lab.resolve(at, 'web'), VIP)
@@ -695,5 +715,5 @@ it("without anti-spoofing, the cluster's network works with neither `fib` nor a 
   assert.deepEqual(await lab.ask(netns, 'tcp', '198.18.0.10', 8080), ['ERROR ECONNREFUSED'])
   const instructions = sh(`nsenter --net=${netns} nft --debug=netlink list ruleset 2>&1`)
   assert.match(instructions, /\[ match name addrtype /)
-  assert.doesNotMatch(instructions, /\[ (fib|numgen) |table bridge/)
+  assert.doesNotMatch(instructions, /\[ fib |table bridge/)
 })

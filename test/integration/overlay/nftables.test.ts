@@ -27,7 +27,7 @@ import { IPV4, IPV6 } from '../../../src/overlay/rules/words.ts'
 import { changeText } from '../../../src/overlay/model/ruleset-text.ts'
 
 class Pair implements Disposable {
-  readonly spaces = new Namespaces()
+  readonly spaces = new Namespaces(() => 0)
   readonly #directory = mkdtempSync(join(tmpdir(), 'ess-nft-'))
   /** One namespace for our messages, and one for nft. */
   readonly ours = join(this.#directory, 'ours')

@@ -111,7 +111,8 @@ const STATEMENTS: readonly (readonly [words: string, compile: (rule: Compiler) =
   ['reject with icmpv6 type port-unreachable', (rule) => rule.put(x.rejectUnreachable6)],
   ['dnat ip to', (rule) => rule.natByMap()],
   ['dnat ip6 to', (rule) => rule.natByMap()],
-  ['dnat to jhash meta random mod', (rule) => rule.natAtRandom()],
+  ['dnat to numgen inc mod', (rule) => rule.natByNumber(x.nextNumber)],
+  ['dnat to jhash meta random mod', (rule) => rule.natByNumber(x.randomNumber)],
   ['dnat to', (rule) => rule.natTo(rule.next())],
   ['snat to', (rule) => rule.natFrom(rule.next())],
   ['ct original zone set', (rule) => rule.putFromMap(x.setConnection(x.CT.zone, 0))],
@@ -350,8 +351,9 @@ class Compiler {
     this.putFromMap(this.#nat(slotsOf(this.#address)))
   }
 
-  natAtRandom(): void {
-    this.put(...x.randomNumber(Number(this.next())))
+  /** Translates the destination to one of the numbered addresses in an anonymous map. No other rule has such a map. */
+  natByNumber(loadNumber: (modulus: number) => readonly x.Expression[]): void {
+    this.put(...loadNumber(Number(this.next())))
     this.#expect('map')
     this.put(x.lookupMap(this.#anonymousMap(TYPES.integer, this.#address), 'value'))
     this.#natPort(this.#tokens[this.#at]?.startsWith(':') === true ? this.next().slice(1) : undefined)

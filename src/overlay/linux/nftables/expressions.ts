@@ -236,6 +236,14 @@ export const addToSet = (operation: number, set: string, rate: Rate | undefined)
     if (rate !== undefined) w.nest(7, (inner) => writeExpression(inner, 'limit', (data) => writeRate(data, rate)))
   })
 
+const NUMGEN_INCREMENTAL = 0
+/** Loads a counter into the first slot. It begins at 0, and wraps around at `modulus`. */
+export const nextNumber = (modulus: number): readonly Expression[] => [
+  expression('numgen', (w) =>
+    w.attrU32BE(1, registerAt(0)).attrU32BE(2, modulus).attrU32BE(3, NUMGEN_INCREMENTAL).attrU32BE(4, 0),
+  ),
+]
+
 const META_RANDOM = 24
 /** nft gives the input of a hash the second whole register. */
 const HASH_INPUT_SLOT = 4

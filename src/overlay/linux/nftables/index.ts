@@ -8,7 +8,14 @@ import { EssaimError } from '../../../shared/base/errors.ts'
 import type { TableChange } from '../../model/ruleset.ts'
 import { errorName } from '../libc.ts'
 import type { NetlinkSocket } from '../netlink.ts'
-import { encodeTransaction, expectGeneration, WHOLE_BATCH, type Transaction } from './transaction.ts'
+import {
+  beginTurnsAt,
+  encodeTransaction,
+  expectGeneration,
+  WHOLE_BATCH,
+  type Encoding,
+  type Transaction,
+} from './transaction.ts'
 
 export {
   describeTable,
@@ -28,14 +35,17 @@ const SHOWN_TEXT = 2_000
 /** Encoded transactions. The same changes are sent to many namespaces as one object and are encoded only once. */
 const encoded = new WeakMap<readonly TableChange[], Transaction>()
 
-export interface TransactionOptions {
+export interface TransactionOptions extends Encoding {
   readonly generation?: number
-  readonly owned?: boolean
+  /** Chooses the backend that gets the first connection of each written rule. Any whole number; 0 by default. */
+  readonly firstTurn?: number
 }
 
-function toTransaction(changes: readonly TableChange[], owned: boolean): Transaction {
+function toTransaction(changes: readonly TableChange[], encoding: Encoding): Transaction {
   // Only the host's tables are owned. No other namespace gets their changes, so caching would not help.
-  if (owned) return encodeTransaction(changes, true)
+  if (encoding.owned === true) return encodeTransaction(changes, encoding)
+  // The cache may have the batch that this kernel has just refused.
+  if (encoding.lacksNumgen === true) return encodeTransaction(changes, encoding)
   const known = encoded.get(changes)
   if (known !== undefined) return known
   const transaction = encodeTransaction(changes)
@@ -56,7 +66,8 @@ export function runTransaction(
   changes: readonly TableChange[],
   options: TransactionOptions = {},
 ): boolean {
-  const transaction = toTransaction(changes, options.owned === true)
+  const transaction = toTransaction(changes, options)
+  beginTurnsAt(transaction, options.firstTurn ?? 0)
   expectGeneration(transaction, options.generation ?? 0)
   const responses = socket.transact(transaction.data, transaction.last, 'nftables')
   const refusal = responses.find(({ errno }) => errno !== 0)

@@ -42,6 +42,7 @@ const NFTA_SET_KEY_LEN = 5
 const NFTA_SET_DATA_LEN = 7
 const NFTA_SET_ELEM_LIST_ELEMENTS = 3
 const NFTA_SET_ELEM_KEY = 1
+const NFTA_SET_ELEM_DATA = 2
 const NFTA_SET_ELEM_EXPIRATION = 5
 const NFTA_DATA_VALUE = 1
 const IFNAMSIZ = 16
@@ -146,7 +147,8 @@ function isDrop(expression: Attributes): boolean {
 
 /**
  * Returns one line for each chain, set, element and rule of a table, sorted. Leaves out values that differ each time
- * the same table is written: handles and the numbers of anonymous sets. Returns no lines when the table does not exist.
+ * the same table is written: handles, the numbers of anonymous sets, and the order of backends. Returns no lines when
+ * the table does not exist.
  */
 export function describeTable(socket: NetlinkSocket, family: number, table: string): readonly string[] {
   try {
@@ -192,7 +194,11 @@ function tableLines(socket: NetlinkSocket, family: number, table: string): reado
 }
 
 function elementLines(socket: NetlinkSocket, family: number, table: string, set: string): readonly string[] {
-  return readElements(socket, family, table, set).map((element) => `element ${stableName(set)} ${formatHex(element)}`)
+  const name = stableName(set)
+  return readElements(socket, family, table, set).map((element) => {
+    const lasting = name === '__map' ? parseAttributes(element).get(NFTA_SET_ELEM_DATA) : element
+    return `element ${name} ${formatHex(lasting)}`
+  })
 }
 
 /** Reads a set of the type `ifname . ether_addr` that has a timeout. Returns nothing if the set does not exist. */

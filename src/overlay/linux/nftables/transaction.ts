@@ -101,6 +101,15 @@ export interface Transaction {
   readonly last: number
   /** Returns the command of a message as text. */
   readonly commandOf: (sequence: number) => string
+  /** For each map of backends, the positions of its keys in `data`. */
+  readonly turns: readonly (readonly number[])[]
+}
+
+export interface Encoding {
+  /** Only this socket may change the created tables. */
+  readonly owned?: boolean
+  /** The kernel has no counters for round robin, so the rules choose their backends at random. */
+  readonly lacksNumgen?: boolean
 }
 
 interface SourceCommand {
@@ -109,6 +118,7 @@ interface SourceCommand {
 }
 
 class Batch {
+  readonly turns: number[][] = []
   readonly #writer = new AttributeWriter(BATCH_BYTES)
   /** Commands by sequence number. Numbers 0 and 1 have none: 1 is the start of the batch. */
   readonly #sources: (SourceCommand | undefined)[] = [undefined, undefined]
@@ -131,7 +141,12 @@ class Batch {
     const flags = this.#writer.written.readUInt16LE(this.#lastStart + 6)
     this.#writer.written.writeUInt16LE(flags | NLM_F_ACK, this.#lastStart + 6)
     this.#message(NFNL_MSG_BATCH_END, 0, last + 1, 0, () => undefined, NFNL_SUBSYS_NFTABLES)
-    return { data: this.#writer.written, last, commandOf: (sequence) => formatText(this.#sources[sequence]) }
+    return {
+      data: this.#writer.written,
+      last,
+      turns: this.turns,
+      commandOf: (sequence) => formatText(this.#sources[sequence]),
+    }
   }
 
   /** Writes one message with its header (netlink(7), nfnetlink). */
@@ -182,15 +197,11 @@ class Batch {
 const formatText = (place: SourceCommand | undefined): string =>
   place === undefined ? '' : commandText(place.name, place.command)
 
-/**
- * Encodes changes as a batch that the kernel accepts at any generation of the rules.
- *
- * @param owned whether only this socket may change the created tables
- */
-export function encodeTransaction(changes: readonly TableChange[], owned = false): Transaction {
+/** Encodes changes as a batch that the kernel accepts at any generation of the rules. */
+export function encodeTransaction(changes: readonly TableChange[], encoding: Encoding = {}): Transaction {
   const batch = new Batch()
   for (const change of changes)
-    for (const command of change.commands) new CommandEncoder(batch, change, command, owned).encode()
+    for (const command of change.commands) new CommandEncoder(batch, change, command, encoding).encode()
   return batch.finish()
 }
 
@@ -202,17 +213,29 @@ export function expectGeneration(transaction: Transaction, generation: number): 
   transaction.data.writeUInt32BE(generation, GENERATION_OFFSET)
 }
 
+/**
+ * Renumbers each map of backends, so that its first connection goes to the one at `start` modulo their number.
+ *
+ * The counter of a new or changed rule begins at 0. With equal maps, all clients would send their first connection to
+ * the same replica. This changes the encoded batch, so that hundreds of namespaces can still share one plan.
+ */
+export function beginTurnsAt({ data, turns }: Transaction, start: number): void {
+  for (const positions of turns)
+    for (let turn = 0; turn < positions.length; turn += 1)
+      data.writeUInt32LE(turn, positions[(start + turn) % positions.length])
+}
+
 class CommandEncoder {
   readonly #batch: Batch
   readonly #change: TableChange
   readonly #command: RuleCommand
-  readonly #owned: boolean
+  readonly #encoding: Encoding
 
-  constructor(batch: Batch, change: TableChange, command: RuleCommand, owned: boolean) {
+  constructor(batch: Batch, change: TableChange, command: RuleCommand, encoding: Encoding) {
     this.#batch = batch
     this.#change = change
     this.#command = command
-    this.#owned = owned
+    this.#encoding = encoding
   }
 
   #put(message: number, flags: number, fill: (writer: AttributeWriter) => void): void {
@@ -266,7 +289,7 @@ class CommandEncoder {
     readonly chains: ReadonlyMap<string, RuleChain>
   }): void {
     this.#put(NFT_MSG_NEWTABLE, NLM_F_CREATE, (w) => {
-      if (this.#owned) w.attrU32BE(NFTA_TABLE_FLAGS, NFT_TABLE_OWNER | NFT_TABLE_PERSIST)
+      if (this.#encoding.owned === true) w.attrU32BE(NFTA_TABLE_FLAGS, NFT_TABLE_OWNER | NFT_TABLE_PERSIST)
     })
     for (const [chain, { hook }] of chains) if (hook === undefined) this.#addChain(chain, undefined)
     for (const [set, { declaration, elements }] of sets) {
@@ -330,7 +353,8 @@ class CommandEncoder {
     }
   }
 
-  #addRule(chain: string, text: string): void {
+  #addRule(chain: string, rule: string): void {
+    const text = this.#encoding.lacksNumgen === true ? rule.replace('numgen inc', 'jhash meta random') : rule
     const { code, setIds, sets } = compileRule(this.#change.family, text)
     const ids = sets.map((set) => this.#addAnonymous(set))
     this.#put(NFT_MSG_NEWRULE, NLM_F_CREATE | NLM_F_APPEND, (writer) => {
@@ -347,6 +371,8 @@ class CommandEncoder {
     const id = this.#batch.nextSetId()
     const name = ANONYMOUS[value === undefined ? 'set' : 'map']
     const values = value === undefined ? undefined : [value]
+    const keyPositions: number[] = []
+    if (value !== undefined) this.#batch.turns.push(keyPositions)
     this.#put(NFT_MSG_NEWSET, NLM_F_CREATE, (w) => {
       w.attrString(NFTA_SET_NAME, name)
       writeTypes(w, NFT_SET_ANONYMOUS | NFT_SET_CONSTANT | (value === undefined ? 0 : NFT_SET_MAP), [key], values)
@@ -362,6 +388,7 @@ class CommandEncoder {
             for (const [from, to] of elements.slice(start, start + ELEMENTS_PER_MESSAGE)) {
               list.nest(NFTA_LIST_ELEM, (element) => {
                 writeValue(element, NFTA_SET_ELEM_KEY, from)
+                keyPositions.push(element.length - from.length)
                 if (to !== undefined) writeValue(element, NFTA_SET_ELEM_DATA, to)
               })
             }
