@@ -4,6 +4,7 @@ import { Writable } from 'node:stream'
 import type { Cli } from './command.ts'
 import { contextInUse, DEFAULT_CONTEXT } from './context/store.ts'
 import { withCursor } from './output/terminal-guard.ts'
+import { escapeControls } from './output/terminal-text.ts'
 
 /** Returns the context and its address: `prod (tcp://192.0.2.11:2376)`. */
 export function describeCluster(cli: Cli): string {
@@ -31,7 +32,7 @@ export async function confirmed(cli: Cli, question: string): Promise<boolean> {
 
 /** Asks on a terminal. */
 export async function ask({ stdin, stdout }: Cli, question: string, hidden: boolean): Promise<string> {
-  stdout.write(question)
+  if (hidden) stdout.write(question)
   // readline echoes the input to its output stream. Discarding that output hides the password.
   const nowhere = new Writable({ write: (_chunk, _encoding, done) => done() })
   const reader = promises.createInterface({
@@ -40,7 +41,8 @@ export async function ask({ stdin, stdout }: Cli, question: string, hidden: bool
     terminal: true,
   })
   try {
-    return await reader.question('')
+    // readline erases the line whenever it redraws, so it has to write the question itself.
+    return await reader.question(escapeControls(question))
   } finally {
     reader.close()
     if (hidden) stdout.write('\n')
