@@ -1,16 +1,16 @@
-/** Finds and stops what exceeds the grants of a stack, or has lost its user. See docs/design/access.md. Pure. */
+/** Finds and stops what exceeds the grants of a stack, or has lost its user. See docs/design/access.md. */
 import { TaskState, type Service, type StoredUser, type Task } from '../../../proto/gen/objects.ts'
 import { describeMisfit, findServiceMisfit, findTaskExcess, grantsOf, isDelegated } from '../../shared/access/index.ts'
 import { listGrants, mayKeepRun, nameOf, toGrantKey, type Misfit } from '../../shared/access/index.ts'
 import type { Excess } from '../../shared/api-types/users.ts'
-import { conflict } from '../../shared/base/errors.ts'
+import { conflict, hasCode } from '../../shared/base/errors.ts'
 import { REVOCATION_LEVEL } from '../../shared/base/feature-level.ts'
 import { ownerOf } from '../../shared/base/stack-labels.ts'
 import { isStoppedTask } from '../../shared/service-spec/stops.ts'
 import { containerName } from '../../shared/service-spec/templates.ts'
 import { listOneOffTasks, type OneOffTask } from '../service-state.ts'
 import { listOwned } from '../stack-index.ts'
-import type { ReadView, WriteView } from '../store/index.ts'
+import { LARGE_TRANSACTION, type ReadView, type Store, type WriteView } from '../store/index.ts'
 import { isSingleJob, replaceExceedingTask, stopExceedingService } from '../task-rules/grants.ts'
 import { endRun, isEnding } from '../task-rules/runs.ts'
 import { canHalt, isFullyStopped, listStoppingTasks } from '../task-rules/stops.ts'
@@ -92,28 +92,66 @@ export function losesGrant(before: StoredUser, after: StoredUser): boolean {
   return listGrants(before).some((grant) => !kept.has(toGrantKey(grant)))
 }
 
+/** Stops one service or task. It reads that again, so it can also run in a later transaction. */
+export type PlannedStop = (view: WriteView) => void
+
 /**
- * Stops all that exceeds the grants of the account. Call it in the transaction that stores the account.
+ * Writes a change of access together with the stops that `write` returns. A deployer can make these too large for one
+ * transaction. The change is then written first, so that nothing can start again, and the stops follow.
+ */
+export async function writeWithStops(store: Store, write: (view: WriteView) => readonly PlannedStop[]): Promise<void> {
+  const writeAll = (view: WriteView): void => {
+    for (const stop of write(view)) stop(view)
+  }
+  try {
+    await store.update(writeAll, undefined, LARGE_TRANSACTION)
+  } catch (error) {
+    if (!hasCode(error, 'transaction-too-large')) throw error
+    const stops = await store.update(write, undefined, LARGE_TRANSACTION)
+    await Promise.all(stops.map((stop) => store.update(stop, undefined, LARGE_TRANSACTION)))
+  }
+}
+
+/**
+ * Plans to stop all that exceeds the grants of the account. Call it in the transaction that stores the account.
  * @param consent the admin's name, or '' for the local socket. Undefined if the admin has not agreed to any stop
  * @throws conflict `exceeds-grants`
  */
-export function stopOffenders(view: WriteView, account: StoredUser, consent: string | undefined): void {
+export function planRevocation(
+  view: ReadView,
+  account: StoredUser,
+  consent: string | undefined,
+): readonly PlannedStop[] {
   const offenders = listOffenders(view, account)
   if (offenders.length > 0 && consent === undefined) {
     const names = [...new Set(offenders.map(({ misfit }) => misfit.service))].sort().join(', ')
     const advice = 'to stop them, use "essaim stack revoke --yes", or the parameter "stop"'
     throw conflict('exceeds-grants', `nothing was revoked, because tasks of ${names} exceed the new grants; ${advice}`)
   }
-  for (const { service, tasks } of offenders) {
-    if (service !== undefined) stopExceedingService(view, service, consent)
+  return offenders.flatMap(({ service, tasks }) => {
     // The stop of a service halts its replicas. It does not hurry a task that was already told to end.
-    for (const task of tasks) if (service === undefined || !isHaltable(task)) endTask(view, task)
+    const ended = tasks.filter((task) => service === undefined || !isHaltable(task))
+    const stops = ended.map(
+      ({ id }): PlannedStop =>
+        (later) =>
+          endTask(later, id),
+    )
+    return service === undefined ? stops : [planServiceStop(service.id, consent), ...stops]
+  })
+}
+
+function planServiceStop(id: string, user: string | undefined): PlannedStop {
+  return (view) => {
+    const service = view.get('service', id)
+    if (service !== undefined) stopExceedingService(view, service, user)
   }
 }
 
 const isHaltable = (task: Task): boolean => shouldRun(task) && canHalt(task)
 
-function endTask(view: WriteView, task: Task): void {
+function endTask(view: WriteView, id: string): void {
+  const task = view.get('task', id)
+  if (task === undefined) return
   const { oneOff } = task
   if (oneOff !== undefined && shouldRun(task)) {
     endRun(view, { ...task, oneOff }, 'it exceeds the grants of its stack')
@@ -130,10 +168,13 @@ function endTask(view: WriteView, task: Task): void {
 export const listOrphanedRuns = (view: ReadView): readonly OneOffTask[] =>
   listOneOffTasks(view).filter((task) => !isEnding(task) && !mayKeepRun(view, task))
 
-/** Ends the runs that a user may no longer have. Call it after changing or removing the user. */
-export function endRunsOf(view: WriteView, user: StoredUser): void {
+/** Plans to end the runs that a user may no longer have. Call it after changing or removing the user. */
+export function planEndOfRuns(view: ReadView, user: StoredUser): readonly PlannedStop[] {
   const isOwn = ({ oneOff }: OneOffTask): boolean => oneOff.userId === user.id || oneOff.userName === nameOf(user)
   const reason = `its user ${nameOf(user)} has lost the access to its stack`
   const lost = listOneOffTasks(view).filter((task) => isOwn(task) && !mayKeepRun(view, task))
-  for (const task of lost) endRun(view, task, reason)
+  return lost.map(({ id }) => (later) => {
+    const task = later.get('task', id)
+    if (task?.oneOff !== undefined) endRun(later, { ...task, oneOff: task.oneOff }, reason)
+  })
 }

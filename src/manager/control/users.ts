@@ -16,7 +16,7 @@ import { createRoot } from '../ca/authority.ts'
 import { requireSafeDnsCommand } from '../dns-command.ts'
 import { withoutReviewed } from '../grant-reviews.ts'
 import { findPreviewSource } from '../previews.ts'
-import { LARGE_TRANSACTION, type ReadView, type WriteView } from '../store/index.ts'
+import type { ReadView, WriteView } from '../store/index.ts'
 import { requireSpecSeen } from '../store/spec-lock.ts'
 import { markOutdatedServices, updateOutdatedServices } from '../containment-change.ts'
 import { requireChangeable } from './containment.ts'
@@ -26,7 +26,14 @@ import { badField, missing, nameTaken } from './refusals.ts'
 import type { CallContext } from '../rpc/contract.ts'
 import { markDelegated, nextRevision, putStackAccount } from '../stack-accounts.ts'
 import { prepareDelegation } from './delegation.ts'
-import { endRunsOf, listExcess, losesGrant, stopOffenders } from './revocation.ts'
+import {
+  listExcess,
+  losesGrant,
+  planEndOfRuns,
+  planRevocation,
+  writeWithStops,
+  type PlannedStop,
+} from './revocation.ts'
 import { moveOffManagers } from './workers-only.ts'
 import { listStackContents } from './stack-contents.ts'
 
@@ -68,22 +75,21 @@ export function userHandlers(parts: ControlParts) {
     listStackContents: async ({ reference }: GetRequest): Promise<ReleaseReply> =>
       store.view((view) => ({ json: JSON.stringify(listStackContents(view, reference)) })),
 
-    removeUser: (request: RemoveAccessRequest): Promise<RemovedAccess> =>
-      store.update(
-        (view) => {
-          const user = findUser(view, request.reference)
-          const { id } = user
-          const caller = findCaller(view, request.caller, systemClock.wallMs())
-          const made = listDependents(view, { id, userId: id }, request, caller).filter((each) => each.user.id !== id)
-          removeCredentials(view, made)
-          view.remove('user', id)
-          endRunsOf(view, user)
-          changeSettings(view)
-          return { descriptions: made.map(describeCredential) }
-        },
-        undefined,
-        LARGE_TRANSACTION,
-      ),
+    async removeUser(request: RemoveAccessRequest): Promise<RemovedAccess> {
+      let descriptions: readonly string[] = []
+      await writeWithStops(store, (view) => {
+        const user = findUser(view, request.reference)
+        const { id } = user
+        const caller = findCaller(view, request.caller, systemClock.wallMs())
+        const made = listDependents(view, { id, userId: id }, request, caller).filter((each) => each.user.id !== id)
+        removeCredentials(view, made)
+        view.remove('user', id)
+        changeSettings(view)
+        descriptions = made.map(describeCredential)
+        return planEndOfRuns(view, user)
+      })
+      return { descriptions }
+    },
 
     findContainer: (): Promise<Task> => Promise.reject(notImplemented('only-for-users', 'see as-user.ts')),
   }
@@ -96,7 +102,7 @@ async function putUser(parts: ControlParts, { reference, version, spec }: PutUse
   const name = nameOf({ spec })
   const created = { ...StoredUser.create({ id: newClusterObjectId(random) }), spec }
   const stacks = grantsOf(created, 'Stacks').filter((stack) => mayDeploy(created, stack))
-  const write = (view: WriteView): void => {
+  const write = (view: WriteView): readonly PlannedStop[] => {
     changeSettings(view)
     const current = reference === '' ? undefined : findUser(view, reference)
     const newStacks = stacks.filter((stack) => current === undefined || !mayDeploy(current, stack))
@@ -109,15 +115,15 @@ async function putUser(parts: ControlParts, { reference, version, spec }: PutUse
       if (view.byName('user', name).length > 0) throw nameTaken('user', `user ${name} already exists`)
       if (view.count('user') >= MAX_USERS) throw badField('Name', `a swarm can have ${MAX_USERS} users`)
       view.create('user', created)
-      return
+      return []
     }
     requireSpecSeen(current.meta, version)
     if (nameOf(current) !== name) throw badField('Name', 'users cannot be renamed')
     view.update('user', { ...current, spec })
-    endRunsOf(view, current)
     if (current.spec?.role === 'admin' && spec.role !== 'admin') endLinksOf(view, current.id)
+    return planEndOfRuns(view, current)
   }
-  await store.update(write, undefined, LARGE_TRANSACTION)
+  await writeWithStops(store, write)
   for (const stack of stacks) await moveOffManagers(parts, stack)
   return store.view((view) => findUser(view, name))
 }
@@ -139,7 +145,7 @@ async function grantToStack(parts: ControlParts, request: PutUserRequest): Promi
   const { reference, version, spec, reviewed, stopsTasks, userName = '' } = request
   validateUserSpec(spec)
   const stack = requireStackOf(reference, spec)
-  const write = (view: WriteView): void => {
+  const write = (view: WriteView): readonly PlannedStop[] => {
     const source = findPreviewSource(view, stack)
     if (source)
       throw badField('Name', `${stack} is a preview; it has the registries, images and limits of ${source.id}`)
@@ -154,14 +160,15 @@ async function grantToStack(parts: ControlParts, request: PutUserRequest): Promi
     // A deployer's release must not delay a revocation, which needs no update.
     const needsUpdate = changesReach(before, after, isRevocation)
     if (needsUpdate) requireChangeable(view, stack)
-    if (isRevocation) stopOffenders(view, after, stopsTasks === true ? userName : undefined)
+    const stops = isRevocation ? planRevocation(view, after, stopsTasks === true ? userName : undefined) : []
     const undecided = before.undecided === true && listMisfits(view, after).length > 0
     const hasRevoked = before.hasRevoked === true || (isRevocation && level >= REVOCATION_LEVEL)
     const account = { ...after, undecided: undecided || undefined, hasRevoked: hasRevoked || undefined }
     putStackAccount(view, withoutReviewed(account, reviewed?.values ?? []))
     if (needsUpdate) markOutdatedServices(view, stack)
+    return stops
   }
-  await parts.store.update(write, undefined, LARGE_TRANSACTION)
+  await writeWithStops(parts.store, write)
   await updateOutdatedServices(parts.store, stack)
   await moveOffManagers(parts, stack)
   return parts.store.view((view) => ({ ...findAccount(view, stack), delegated: isDelegated(view, stack) }))

@@ -54,7 +54,15 @@ export function stopExceedingService(view: WriteView, service: Service, user = '
   const jobStatus = service.jobStatus && { ...service.jobStatus, stopped: true }
   // The id need only differ from that of the last stop, and each write changes the index.
   const order = { id: `grants-${view.index}`, timeoutSeconds: REVOKED_GRACE_SECONDS }
-  const stop = ServiceStop.create({ order, user, isWhole: true, specVersion: service.specVersion })
+  const { isDown, missedRelease } = service.stop ?? {}
+  const stop = ServiceStop.create({
+    order,
+    user,
+    isWhole: true,
+    isDown,
+    missedRelease,
+    specVersion: service.specVersion,
+  })
   view.update('service', { ...service, jobStatus, stop: isSingleJob(service) ? undefined : stop })
 }
 

@@ -16,6 +16,7 @@ import { CreateRunRequest, type RunStatus } from '../../../../proto/gen/runs.ts'
 import { ProblemsRequest, type ProblemList } from '../../../../proto/gen/status.ts'
 import { StackActionRequest } from '../../../../proto/gen/stops.ts'
 import { withContainer } from '../../../../src/manager/stacks/releases/model/specs.ts'
+import { stopExceedingService } from '../../../../src/manager/task-rules/grants.ts'
 import { containerIn, findAccount, grantsOf } from '../../../../src/shared/access/index.ts'
 import type { Excess } from '../../../../src/shared/api-types/users.ts'
 import { EssaimError } from '../../../../src/shared/base/errors.ts'
@@ -188,6 +189,40 @@ test("a run ends with its user, or with the user's access to the stack, and leav
   )
   assert.deepEqual(await listRunning(), [false, false, false])
   assert.equal(scene.running().length, 2)
+})
+
+test('services that are too large for one transaction do not prevent a revocation', async () => {
+  const team = await Team.start()
+  const { scene } = team
+  await grant(scene, ALL)
+  const names = Array.from({ length: 10 }, (_, index) => `web${index}`)
+  const services = Object.fromEntries(names.map((name) => [name, { directory: DIRECTORY }]))
+  const pad = (letter: string) => (spec: ServiceSpec) => ({
+    ...spec,
+    annotations: { ...spec.annotations!, labels: { ...spec.annotations?.labels, padding: letter.repeat(120_000) } },
+  })
+  await team.as('mallory', async () => {
+    await scene.deploy({ services })
+    // A service also stores its previous spec, and these characters take three bytes.
+    for (const letter of ['€', '₤']) for (const name of names) await scene.update(`shop_${name}`, pad(letter))
+  })
+  await startRun(team, 'mallory', 'web0')
+  assert.equal(scene.running().length, names.length + 1)
+  await revoke(scene, 'HostFolders')
+  await scene.run(SETTLE_MS)
+  assert.equal(scene.running().length, 0)
+})
+
+test('a revocation does not forget that a service is down, and has missed a release', async () => {
+  const { scene } = await startShop()
+  await scene.ask(ControlService.stopStack, StackActionRequest.create({ stack: 'shop', isDown: true }))
+  await scene.run(SETTLE_MS)
+  const service = scene.service('shop_web') ?? assert.fail()
+  const stop = scene.cluster.leader()?.manager?.store.draft((view) => {
+    stopExceedingService(view, { ...service, stop: { ...service.stop!, missedRelease: 2 } })
+    return view.get('service', service.id)?.stop
+  })
+  assert.deepEqual([stop?.isDown, stop?.missedRelease], [true, 2])
 })
 
 const DAY_SECONDS = 86_400
