@@ -2,7 +2,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import type { HttpListeners, HttpService } from '../../proto/gen/dispatcher.ts'
 import { PortProtocol, type Secret, type Service } from '../../proto/gen/objects.ts'
-import { findAccount, listGrantedHosts } from '../shared/access/index.ts'
+import { findAccount, hasUngrantedHost, listGrantedHosts } from '../shared/access/index.ts'
 import {
   certificateRequests,
   importedService,
@@ -139,7 +139,16 @@ export function declaredHttpServices(view: ReadView, planned: readonly Service[]
 
 /** Converts services that have routes, or are login services. */
 export function toHttpServices(view: ReadView, services: readonly Service[]): readonly HttpService[] {
-  return services.map((service) => withGrants(view, cache.get(service) ?? toHttpService(service, view)))
+  return services
+    .filter((service) => !hasRevokedHost(view, service))
+    .map((service) => withGrants(view, cache.get(service) ?? toHttpService(service, view)))
+}
+
+/** The stop of such a service is not enough, because the proxy itself answers for a middleware that redirects. */
+function hasRevokedHost(view: ReadView, service: Service): boolean {
+  if (!(CONFINED_LABEL in labelsOf(service))) return false
+  const account = findAccount(view, stackOf(service))
+  return account.hasRevoked === true && hasUngrantedHost(account, service)
 }
 
 const grantedCache = new WeakMap<HttpService, HttpService>()

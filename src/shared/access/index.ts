@@ -39,7 +39,7 @@ export {
   listAssignedNodes,
   listBackedUpNodes,
 } from './restores.ts'
-export { listGrantedHosts } from './routes.ts'
+export { hasUngrantedHost, listGrantedHosts } from './routes.ts'
 export { claimOneOff, authorizeEntry, mayKeepRun, authorizeOneOff, requireEntryPermissions } from './entry.ts'
 export { checkResourceLimits, checkSpecSize, checkVolumeLimit } from './limits.ts'
 export { findPrefix, listKnownStacks } from './names.ts'

@@ -124,6 +124,17 @@ export function listHostsOfOthers({ user, facts }: Pick<Deployer, 'user' | 'fact
   ]
 }
 
+const knownHosts = new WeakMap<Labels, readonly string[]>()
+
+/** Returns true if the service has a route for a host that no grant of its stack covers. */
+export function hasUngrantedHost(account: StoredUser, service: Service): boolean {
+  const domains = grantsOf(account, 'Domains')
+  const isGranted = (host: string): boolean => domains.some((domain) => domain === host || covers(domain, host))
+  const hosts = knownHosts.get(labelsOf(service)) ?? listHosts(declarationsOf(service))
+  knownHosts.set(labelsOf(service), hosts)
+  return !hosts.every(isGranted)
+}
+
 /** Returns the hosts that a stack was granted by exact name. The nodes let no other stack take them from it. */
 export const listGrantedHosts = (account: StoredUser): readonly string[] =>
   grantsOf(account, 'Domains')

@@ -15,11 +15,13 @@ import type { ReleaseReply } from '../../../../proto/gen/releases.ts'
 import { CreateRunRequest, type RunStatus } from '../../../../proto/gen/runs.ts'
 import { ProblemsRequest, type ProblemList } from '../../../../proto/gen/status.ts'
 import { StackActionRequest } from '../../../../proto/gen/stops.ts'
+import { declaredHttpServices } from '../../../../src/manager/http-services.ts'
 import { withContainer } from '../../../../src/manager/stacks/releases/model/specs.ts'
 import { stopExceedingService } from '../../../../src/manager/task-rules/grants.ts'
 import { containerIn, findAccount, grantsOf } from '../../../../src/shared/access/index.ts'
 import type { Excess } from '../../../../src/shared/api-types/users.ts'
 import { EssaimError } from '../../../../src/shared/base/errors.ts'
+import { sourcesOfServices } from '../../../../src/shared/http-routes/index.ts'
 import { toRollback, type ReleaseScene, type ServiceSketch } from '../../../sim/release-scene.ts'
 import { grant, grantBeforeUpgrade, Team, toGrants, type Lists, type Member } from './team.ts'
 
@@ -223,6 +225,32 @@ test('a revocation does not forget that a service is down, and has missed a rele
     return view.get('service', service.id)?.stop
   })
   assert.deepEqual([stop?.isDown, stop?.missedRelease], [true, 2])
+})
+
+test('the proxies lose the routes of a revoked domain, whose redirects would need no task', async () => {
+  const team = await Team.start()
+  const { scene } = team
+  const Domains = ['*.shop.example', 'pay.example']
+  const listRouted = () =>
+    sourcesOfServices(declaredHttpServices(scene.view))
+      .filter(({ declarations }) => declarations.routers.length > 0)
+      .map(({ name }) => name)
+      .sort()
+  await grant(scene, { Domains })
+  const services = { pay: { host: 'pay.example' }, web: { host: 'www.shop.example' } }
+  await team.as('mallory', () => scene.deploy({ services }))
+  await grantBeforeUpgrade(scene, { Domains: ['*.shop.example'] })
+  assert.deepEqual(listRouted(), ['shop_pay', 'shop_web'], 'an upgrade takes no route away')
+
+  for (const [kept, routed] of [
+    ['*.shop.example', 'shop_web'],
+    ['pay.example', 'shop_pay'],
+  ] as const) {
+    await grant(scene, { Domains })
+    assert.deepEqual(listRouted(), ['shop_pay', 'shop_web'])
+    await grant(scene, { Domains: [kept] })
+    assert.deepEqual(listRouted(), [routed])
+  }
 })
 
 const DAY_SECONDS = 86_400
