@@ -104,7 +104,7 @@ function requireLastingData(view: ReadView, service: Service): void {
  * Compose creates all new containers before it starts one, so its `start` after a failed `up` never runs the old code.
  * @throws failed-precondition `missed-release`
  */
-function refuseOldCode(stack: string, service: Service): void {
+export function refuseOldCode(stack: string, service: Service): void {
   const number = service.stop?.missedRelease
   if (number === undefined) return
   const danger = `${nameOf(service)} still has its version from before release ${number}, which may have migrated its data`

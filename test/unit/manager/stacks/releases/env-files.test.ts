@@ -205,6 +205,13 @@ test('a stored value is applied to the services that a failed release has not re
   assert.ok(Changes.some(({ Name }) => Name === 'shop_worker'))
 })
 
+test('applying a value does not start the old code of a stopped service that a failed release has not reached', async () => {
+  const team = await startAndTakeDown()
+  await failWith(team, withKey('rotated'))
+  await team.setVariables('admin', { KEY: 'corrected' })
+  await assert.rejects(team.scene.plan(await toApply(team)), { code: 'missed-release' })
+})
+
 test('the values of a release that has rolled back are not kept', async () => {
   const team = await Team.start()
   await team.scene.deploy(fromGit(team, withKey('live')))

@@ -11,6 +11,7 @@ import { withAnonymousVolumes } from '../../../../../shared/service-spec/slot-vo
 import { isPreview } from '../../../../previews.ts'
 import { containerOf, withComposeKeys } from '../../../../service-state.ts'
 import { listMissingRuns, listStackVolumes } from '../../../../volumes/index.ts'
+import { refuseOldCode } from '../../../stops/commands.ts'
 import { withOmittedValues } from '../../model/kept-values.ts'
 import { imageOf } from '../../model/databases.ts'
 import type { Draft } from '../draft.ts'
@@ -47,8 +48,8 @@ interface Subject {
 
 /**
  * Returns the request that gives the running services the current values of the stack's variables.
- * @throws failed-precondition `needs-deployment`; conflict `variables-changed`; invalid-argument `compose-file`,
- * `bad-release`
+ * @throws failed-precondition `needs-deployment`, `missed-release`; conflict `variables-changed`; invalid-argument
+ * `compose-file`, `bad-release`
  */
 export function planApplication(draft: Draft, target: VariablesTarget): DesiredStack {
   const { view, stack } = draft.writer
@@ -56,6 +57,8 @@ export function planApplication(draft: Draft, target: VariablesTarget): DesiredS
   const record = readRecord(content)
   if (record === undefined || listServices(view, stack).length === 0)
     throw needsDeployment(draft, `no running release of ${stack} has a record of where its variables are used`)
+  // This release starts the stopped services with the code that they have.
+  for (const service of listServices(view, stack)) refuseOldCode(stack, service)
   const { changed: sent = DesiredStack.create() } = target
   const settings = planSettings(draft, record, target)
   const subjects = listSubjects(draft, content, record, sent)
