@@ -120,10 +120,15 @@ export class Run {
     return this.creates(name) || lackedWorkingVersion(this.entryOf(name))
   }
 
-  /** Records the spec that the rollback gives a service, if that is not the one from before the release. */
+  /**
+   * Records the spec that the rollback gives a service that stays. No release has verified it, so it must not count as
+   * a working version, whose tasks the rollback would wait for.
+   */
   recordRestoredSpec(name: string, before: ServiceSpec): void {
     const content = contentOf(this.view, this.#release)
-    const services = content.services.map((entry) => (entry.name === name ? { ...entry, before } : entry))
+    const services = content.services.map((entry) =>
+      entry.name === name ? { ...entry, before, wasUnverified: true } : entry,
+    )
     this.view.update('releaseContent', { ...content, services })
   }
 

@@ -1,8 +1,12 @@
 /** Takes from a spec the ports, routes and names that other services need back. Pure. */
-import type { ServiceSpec } from '../../../../../proto/gen/objects.ts'
+import { isDeepStrictEqual } from 'node:util'
+import type { Service, ServiceSpec, Task, TaskSpec } from '../../../../../proto/gen/objects.ts'
 import { nameOf } from '../../../../shared/access/index.ts'
 import { hostOf, parseRoutes, routeLabels, type Labels } from '../../../../shared/http-routes/index.ts'
 import { containerOf } from '../../../service-state.ts'
+import type { ReadView } from '../../../store/index.ts'
+import { isSameEndpoint, isSameTask } from '../../../task-rules/same-spec.ts'
+import { shouldRun } from '../../../task-rules/task-life.ts'
 import { sharesPort, withContainer } from './specs.ts'
 
 /** Returns the spec without the ports and names of `owners`, and without its routes if these compete with theirs. */
@@ -15,6 +19,32 @@ export function withoutClaimsOf(spec: ServiceSpec, owners: readonly ServiceSpec[
   const reduced = { ...withoutNamesOf(spec, owners), endpoint: endpoint && { ...endpoint, ports } }
   return owners.some((owner) => competeForRequests(spec, owner)) ? withoutRoutes(reduced) : reduced
 }
+
+/**
+ * Returns true if the new spec only returns the aliases and ports that the service has given back. Its tasks were
+ * created with those, so they can continue.
+ */
+export function regainsClaims(view: ReadView, service: Service, { spec }: Service): boolean {
+  const { id: serviceId, spec: reduced, unverified } = service
+  if (unverified === undefined || spec?.task === undefined || reduced?.task === undefined) return false
+  if (isSameTask(reduced.task, spec.task) && isSameEndpoint(reduced.endpoint, spec.endpoint)) return false
+  if (!isSameTask(withoutAliases(reduced.task), withoutAliases(spec.task))) return false
+  const tasks = [...view.tasks({ serviceId })].filter(shouldRun)
+  return tasks.length > 0 && tasks.every((task) => hasAliasesOf(task, spec) && hasPortsOf(task, spec))
+}
+
+const withoutAliases = (task: TaskSpec): TaskSpec => ({
+  ...task,
+  networks: task.networks.map((network) => ({ ...network, aliases: [] })),
+})
+
+function hasAliasesOf({ networks }: Task, spec: ServiceSpec): boolean {
+  const allocated = new Map(networks.map(({ networkId, aliases }) => [networkId, aliases]))
+  return (spec.task?.networks ?? []).every(({ target, aliases }) => isDeepStrictEqual(allocated.get(target), aliases))
+}
+
+const hasPortsOf = (task: Task, { endpoint }: ServiceSpec): boolean =>
+  isSameEndpoint(endpoint, task.endpoint?.spec && { ...task.endpoint.spec, ports: task.endpoint.ports })
 
 function withoutNamesOf(spec: ServiceSpec, owners: readonly ServiceSpec[]): ServiceSpec {
   if (spec.task === undefined) return spec

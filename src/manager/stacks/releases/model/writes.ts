@@ -37,6 +37,7 @@ import { shouldRun } from '../../../task-rules/task-life.ts'
 import { mayStartFirst } from '../../../task-rules/start-first.ts'
 import { withPermissionToLeave } from '../../../volumes/index.ts'
 import { listServices } from '../../../stack-index.ts'
+import { regainsClaims } from './claims.ts'
 import { findService } from './records.ts'
 import { runsOnce, withContainer } from './specs.ts'
 
@@ -112,6 +113,7 @@ export function deployService(
   if (entry.leavesData === true) amend(view, id, (written) => withPermissionToLeave(written, true))
   // The stored spec may have kept a volume that the file lacks.
   const stored = find(view, 'service', id)
+  maybeKeepTasks(view, current, stored)
   if (entry.endsStop === true || entry.startsEnded === true) authorizeServiceStart(view, stored)
   const startsFirst = current !== undefined && !entry.hasOrder && !entry.lacksMemory && mayStartFirst(view, stored)
   const service = amend(view, id, ({ specVersion }) => ({
@@ -235,7 +237,16 @@ export function keepFinished(view: WriteView, id: string, { hadFinished }: Relea
 export function reduceService({ view, nowMs, number }: Writer, service: Service, spec: ServiceSpec): void {
   const cause = `made to give back its ports, routes and names, because release ${number} did not succeed`
   changeService(view, service, toUpdate(spec), { cause, atMs: nowMs })
-  if (countHostPorts(spec) !== countHostPorts(service.spec)) return
+  if (countHostPorts(spec) === countHostPorts(service.spec)) keepTasks(view, service, spec)
+}
+
+/** Keeps the tasks through a deployment that only reverses `reduceService`. They may still be importing. */
+function maybeKeepTasks(view: WriteView, before: Service | undefined, after: Service): void {
+  if (before && after.spec && regainsClaims(view, before, after)) keepTasks(view, before, after.spec)
+}
+
+/** Gives the aliases and ports of the new spec to the tasks that were up to date, so that they are not replaced. */
+function keepTasks(view: WriteView, service: Service, spec: ServiceSpec): void {
   const isCurrent = (task: Task): boolean => shouldRun(task) && !isTaskDirty(service, task, undefined)
   const tasks = [...view.tasks({ serviceId: service.id })].filter(isCurrent)
   for (const task of tasks.slice(0, MAX_KEPT_TASKS))

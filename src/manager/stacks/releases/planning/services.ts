@@ -19,6 +19,7 @@ import type { ReadView } from '../../../store/index.ts'
 import { formatRun, isAwaited, listMissingRuns, listStackVolumes, runsDatabase } from '../../../volumes/index.ts'
 import { askAboutStopped, planStart, reportUnrepeated } from './stops.ts'
 import { listServices } from '../../../stack-index.ts'
+import { regainsClaims } from '../model/claims.ts'
 import { bringsNewCode, hasDisplacedSeeds } from '../model/commands.ts'
 import { isDeployment } from '../model/data-history.ts'
 import type { Draft } from './draft.ts'
@@ -298,6 +299,7 @@ interface TaskImpact extends Pick<Outcome, 'replacesTasks' | 'startsTasks'> {
 }
 
 const STARTS_ENDED = 'starts its tasks that have ended'
+const VERIFIES_AGAIN = 'verifies its tasks again'
 const STAYS_FINISHED = 'it has finished, and does not run again'
 
 const replacing = (Effect: string): TaskImpact => ({ Effect, replacesTasks: true, startsTasks: true })
@@ -320,6 +322,8 @@ function findImpact(draft: Draft, entry: DesiredService, current: Service, next:
   if (entry.hadFinished === true && !mayFinish(view, next) && mayFinish(view, current))
     return replacing('runs as a server')
 
+  if (regainsClaims(view, current, next)) return starting(VERIFIES_AGAIN)
+
   // A first route puts the tasks on the ingress network, unless a published port has already done that.
   const isInMesh = next.spec?.endpoint?.ports.some(({ mode }) => mode === PublishMode.INGRESS) === true
   const joinsIngress = hasRoutes(next, view) && current.endpoint?.routed !== true && !isInMesh
@@ -334,7 +338,7 @@ function findImpact(draft: Draft, entry: DesiredService, current: Service, next:
   if (!isFinished && !isSameTask(before, desired)) return starting('moves the tasks that no longer fit their nodes')
   const needsVerification = current.unverified !== undefined && !isFinished && observe(view, next).desired > 0
   if (addedReplicas !== 0) return (addedReplicas > 0 || needsVerification ? starting : keeping)('adds or removes tasks')
-  if (needsVerification) return starting('verifies its tasks again')
+  if (needsVerification) return starting(VERIFIES_AGAIN)
   // As in Compose, the result of a repeated run does not decide about the deployment, so its step is not watched.
   if (entry.startsEnded === true) return keeping(STARTS_ENDED)
   return keeping(isFinished ? STAYS_FINISHED : 'its tasks keep running')

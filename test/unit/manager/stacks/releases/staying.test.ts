@@ -1,6 +1,7 @@
 /** What a failed release leaves in place, and how the next one verifies that. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { listReverted } from '../../../../../src/shared/api-types/release-texts.ts'
 import { ReleaseScene, toRollback, type StackSketch } from '../../../../sim/release-scene.ts'
 import { OLD, shop, stepsOf, withShop } from './shop.ts'
 
@@ -132,7 +133,8 @@ test('a new database gives back the alias and the port of the old one, and conti
   await scene.deploy({ services: { old: { ...old, ...claims }, web: {} } })
   const fresh = { directory: '/srv/fresh', ...claims, aliases: ['Store', 'shop_old', 'own'] }
   const web = { image: 'app:2', exits: 1, needs: { fresh: 'STARTED' } } as const
-  assert.equal((await scene.deploy({ services: { old, fresh, web } })).State, 'failed')
+  const failed = await scene.deploy({ services: { old, fresh, web } })
+  assert.equal(failed.State, 'failed')
   await scene.run(30_000)
 
   const listClaims = (name: string) => {
@@ -142,4 +144,27 @@ test('a new database gives back the alias and the port of the old one, and conti
   assert.deepEqual(listClaims('shop_old'), [['old', 'store'], [7000]])
   assert.deepEqual(listClaims('shop_fresh'), [['fresh', 'own'], []])
   assert.equal(countStarts(scene, 'shop_fresh'), 1)
+  assert.deepEqual(listReverted(failed).toSorted(), ['shop_old', 'shop_web'])
 })
+
+for (const [change, starts] of [
+  [{}, 1],
+  [{ port: 7001 }, 2],
+  [{ aliases: ['other'] }, 2],
+  [{ image: 'app:2' }, 2],
+] as const) {
+  test(`the next deployment returns an alias and a port, and restarts only for an edit: ${JSON.stringify(change)}`, async () => {
+    const scene = await ReleaseScene.start()
+    const claims = { aliases: ['store'], port: 7000 }
+    await scene.deploy({ services: { old: claims, web: {} } })
+    const fresh = { directory: '/srv/fresh', ...claims }
+    await scene.deploy({ services: { old: {}, fresh, web: { exits: 1, needs: { fresh: 'STARTED' } } } })
+
+    const { State, Changes } = await scene.deploy({ services: { old: {}, fresh: { ...fresh, ...change }, web: {} } })
+    await scene.run(30_000)
+    assert.deepEqual([State, countStarts(scene, 'shop_fresh')], ['complete', starts])
+    assert.equal(scene.service('shop_fresh')?.endpoint?.ports.length, 1)
+    const effect = Changes.find(({ Name }) => Name === 'shop_fresh')?.Effect
+    assert.equal(effect, starts === 1 ? 'verifies its tasks again' : 'replaces its tasks')
+  })
+}
