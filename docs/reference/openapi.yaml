@@ -1317,6 +1317,13 @@ paths:
           required: true
           schema:
             $ref: "#/components/schemas/NodeEvent"
+        - name: with
+          in: query
+          description: Other nodes that are drained, or fail, at the same time.
+          schema:
+            type: array
+            items:
+              type: string
       responses:
         "200":
           description: Success.
@@ -3794,6 +3801,11 @@ components:
         Maintenance:
           description: A sentence about the upgrade or reboot that is under way. Only for admins.
           type: string
+        Drains:
+          description: The drains that are under way. They are no problems, and cause no alerts. Only for admins.
+          type: array
+          items:
+            $ref: "#/components/schemas/NodeDrain"
         Reminder:
           description: Sentences about a due reboot and an old build, which are no problems. Only for admins.
           type: string
@@ -4942,6 +4954,24 @@ components:
         - Kind
         - Text
       description: Something that a drain does not move, and that fails while the machine is off.
+    NodeDrain:
+      type: object
+      properties:
+        NodeID:
+          type: string
+        Node:
+          type: string
+          description: Its hostname.
+        WaitsFor:
+          type: array
+          items:
+            type: string
+          description: Each continues "the drain waits for", such as `volume shop_db to move to worker-1`.
+      required:
+        - NodeID
+        - Node
+        - WaitsFor
+      description: A drained node that is not empty yet.
     NodeEvent:
       type: string
       enum:
@@ -4953,17 +4983,22 @@ components:
       properties:
         KeepsMajority:
           type: boolean
-          description: False if the other managers have no majority without this node. After a failure, nothing is replaced then.
+          description: False if the other managers have no majority without these nodes. After a failure, nothing is replaced then.
         Tasks:
           type: array
           items:
             $ref: "#/components/schemas/TaskForecast"
-          description: The tasks that are meant to run on the node.
+          description: The tasks that are meant to run on the nodes.
         Volumes:
           type: array
           items:
             $ref: "#/components/schemas/VolumeForecast"
-          description: The volumes that the node owns.
+          description: The volumes that the nodes own. With several nodes, their names have the form `NAME@NODE`.
+        Pauses:
+          description: Absent if a manager of 0.5.0 has made the forecast.
+          type: array
+          items:
+            $ref: "#/components/schemas/PauseForecast"
       required:
         - KeepsMajority
         - Tasks
@@ -5165,6 +5200,18 @@ components:
         Response:
           description: The browser's `PublicKeyCredential`, as JSON text.
           type: string
+    PauseForecast:
+      type: object
+      properties:
+        Service:
+          type: string
+        Effect:
+          type: string
+          description: "Follows the service's name in a sentence: how long it is down, and why."
+      required:
+        - Service
+        - Effect
+      description: A service that would have no ready task for a while.
     PendingSettings:
       type: object
       properties:

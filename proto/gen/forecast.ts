@@ -15,13 +15,25 @@ export interface ForecastRequest {
   readonly nodeId: string;
   /** False for a drain. */
   readonly fails: boolean;
-  /** False if the other managers have no majority without the node. */
+  /** False if the other managers have no majority without the nodes. */
   readonly keepsMajority: boolean;
+  /** Nodes that are drained, or fail, at the same time. */
+  readonly otherNodeIds: readonly string[];
 }
 
 export interface Forecast {
   readonly tasks: readonly TaskFate[];
   readonly volumes: readonly VolumeFate[];
+  readonly pauses: readonly ServicePause[];
+  /** False from a leader of 0.5.0, which predicts no pauses and ignores `other_node_ids`. */
+  readonly isComplete: boolean;
+}
+
+/** A service that would have no ready task for a while. */
+export interface ServicePause {
+  readonly name: string;
+  /** Follows the name in a sentence: how long, and why. */
+  readonly effect: string;
 }
 
 export interface TaskFate {
@@ -81,7 +93,7 @@ export interface Capacity_NodeLoss {
 }
 
 function createBaseForecastRequest(): ForecastRequest {
-  return { nodeId: "", fails: false, keepsMajority: false };
+  return { nodeId: "", fails: false, keepsMajority: false, otherNodeIds: [] };
 }
 
 export const ForecastRequest = {
@@ -94,6 +106,9 @@ export const ForecastRequest = {
     }
     if (message.keepsMajority !== false) {
       writer.uint32(24).bool(message.keepsMajority);
+    }
+    for (const v of message.otherNodeIds) {
+      writer.uint32(34).string(v!);
     }
     return writer;
   },
@@ -126,6 +141,13 @@ export const ForecastRequest = {
 
           message.keepsMajority = reader.bool();
           continue;
+        case 4:
+          if (tag !== 34) {
+            break;
+          }
+
+          message.otherNodeIds.push(reader.string());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -143,12 +165,13 @@ export const ForecastRequest = {
     message.nodeId = object.nodeId ?? "";
     message.fails = object.fails ?? false;
     message.keepsMajority = object.keepsMajority ?? false;
+    message.otherNodeIds = object.otherNodeIds?.map((e) => e) || [];
     return message;
   },
 };
 
 function createBaseForecast(): Forecast {
-  return { tasks: [], volumes: [] };
+  return { tasks: [], volumes: [], pauses: [], isComplete: false };
 }
 
 export const Forecast = {
@@ -158,6 +181,12 @@ export const Forecast = {
     }
     for (const v of message.volumes) {
       VolumeFate.encode(v!, writer.uint32(18).fork()).ldelim();
+    }
+    for (const v of message.pauses) {
+      ServicePause.encode(v!, writer.uint32(26).fork()).ldelim();
+    }
+    if (message.isComplete !== false) {
+      writer.uint32(32).bool(message.isComplete);
     }
     return writer;
   },
@@ -183,6 +212,20 @@ export const Forecast = {
 
           message.volumes.push(VolumeFate.decode(reader, reader.uint32()));
           continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.pauses.push(ServicePause.decode(reader, reader.uint32()));
+          continue;
+        case 4:
+          if (tag !== 32) {
+            break;
+          }
+
+          message.isComplete = reader.bool();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -199,6 +242,64 @@ export const Forecast = {
     const message = createBaseForecast() as any;
     message.tasks = object.tasks?.map((e) => TaskFate.fromPartial(e)) || [];
     message.volumes = object.volumes?.map((e) => VolumeFate.fromPartial(e)) || [];
+    message.pauses = object.pauses?.map((e) => ServicePause.fromPartial(e)) || [];
+    message.isComplete = object.isComplete ?? false;
+    return message;
+  },
+};
+
+function createBaseServicePause(): ServicePause {
+  return { name: "", effect: "" };
+}
+
+export const ServicePause = {
+  encode(message: ServicePause, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.name !== "") {
+      writer.uint32(10).string(message.name);
+    }
+    if (message.effect !== "") {
+      writer.uint32(18).string(message.effect);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): ServicePause {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseServicePause() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.name = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.effect = reader.string();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<ServicePause>): ServicePause {
+    return ServicePause.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<ServicePause>): ServicePause {
+    const message = createBaseServicePause() as any;
+    message.name = object.name ?? "";
+    message.effect = object.effect ?? "";
     return message;
   },
 };

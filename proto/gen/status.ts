@@ -149,6 +149,14 @@ export interface ProblemList {
   readonly reminder?: string | undefined;
   readonly newerImages: readonly NewerImages[];
   readonly stopped: readonly ProblemList_StoppedService[];
+  readonly drains: readonly ProblemList_Drain[];
+}
+
+/** See `NodeDrain` in src/shared/api-types/routes/status.ts. */
+export interface ProblemList_Drain {
+  readonly nodeId: string;
+  readonly hostname: string;
+  readonly waits: readonly string[];
 }
 
 /** See `StoppedService` in src/shared/api-types/routes/status.ts. */
@@ -1216,6 +1224,7 @@ function createBaseProblemList(): ProblemList {
     reminder: undefined,
     newerImages: [],
     stopped: [],
+    drains: [],
   };
 }
 
@@ -1244,6 +1253,9 @@ export const ProblemList = {
     }
     for (const v of message.stopped) {
       ProblemList_StoppedService.encode(v!, writer.uint32(3042).fork()).ldelim();
+    }
+    for (const v of message.drains) {
+      ProblemList_Drain.encode(v!, writer.uint32(4242).fork()).ldelim();
     }
     return writer;
   },
@@ -1311,6 +1323,13 @@ export const ProblemList = {
 
           message.stopped.push(ProblemList_StoppedService.decode(reader, reader.uint32()));
           continue;
+        case 530:
+          if (tag !== 4242) {
+            break;
+          }
+
+          message.drains.push(ProblemList_Drain.decode(reader, reader.uint32()));
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -1333,6 +1352,74 @@ export const ProblemList = {
     message.reminder = object.reminder ?? undefined;
     message.newerImages = object.newerImages?.map((e) => NewerImages.fromPartial(e)) || [];
     message.stopped = object.stopped?.map((e) => ProblemList_StoppedService.fromPartial(e)) || [];
+    message.drains = object.drains?.map((e) => ProblemList_Drain.fromPartial(e)) || [];
+    return message;
+  },
+};
+
+function createBaseProblemList_Drain(): ProblemList_Drain {
+  return { nodeId: "", hostname: "", waits: [] };
+}
+
+export const ProblemList_Drain = {
+  encode(message: ProblemList_Drain, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.nodeId !== "") {
+      writer.uint32(10).string(message.nodeId);
+    }
+    if (message.hostname !== "") {
+      writer.uint32(18).string(message.hostname);
+    }
+    for (const v of message.waits) {
+      writer.uint32(26).string(v!);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): ProblemList_Drain {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseProblemList_Drain() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.nodeId = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.hostname = reader.string();
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.waits.push(reader.string());
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<ProblemList_Drain>): ProblemList_Drain {
+    return ProblemList_Drain.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<ProblemList_Drain>): ProblemList_Drain {
+    const message = createBaseProblemList_Drain() as any;
+    message.nodeId = object.nodeId ?? "";
+    message.hostname = object.hostname ?? "";
+    message.waits = object.waits?.map((e) => e) || [];
     return message;
   },
 };

@@ -4,9 +4,11 @@ import type { Release, ReleasePlan } from '../shared/api-types/releases.ts'
 import { invalidArgument, messageOf, EssaimError } from '../shared/base/errors.ts'
 import type { Cli, CommandSpec, OptionSpec, OptionValues } from './command.ts'
 
-/** The state of a node that runs no more tasks. */
+/** The state of the nodes that run no more tasks. */
 interface Drained {
+  /** The first of `NodeIDs`. */
   readonly NodeID: string
+  readonly NodeIDs: readonly string[]
   readonly StayingVolumes: readonly { readonly Name: string; readonly Reason: string }[]
   /** Sentences about what else fails while the machine is off. */
   readonly Dependents: readonly string[]

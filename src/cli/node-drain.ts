@@ -1,49 +1,108 @@
-/** Follows `essaim node drain` until the node may be switched off, and its services run elsewhere. */
+/** Follows `essaim node drain` until the nodes may be switched off, and their services run elsewhere. */
+import type { NodeDrain } from '../shared/api-types/status.ts'
 import type { SwarmVolume } from '../shared/api-types/volumes.ts'
-import { failedPrecondition } from '../shared/base/errors.ts'
+import { failedPrecondition, hasClass } from '../shared/base/errors.ts'
 import { parseTaskError } from '../shared/causes/json.ts'
 import type { Cli } from './command.ts'
 import { addToResult } from './json-result.ts'
-import { formatDependents, listDependents } from './node-forecast.ts'
+import { formatDependents, formatHostnames, listDependents } from './node-forecast.ts'
+import { toTerminalLine } from './output/terminal-text.ts'
 import { awaitResumption, listServingTasks, toNotServing, toServiceName } from './service/resumption.ts'
 import type { NodeObject, ServiceObject, TaskObject } from './swarm-types.ts'
 import { awaitDrain } from './swarm-volumes.ts'
 
-const NO_MAJORITY =
-  'While it is off, the swarm has no leader: tasks keep running, but nothing can be changed, and no task is replaced.'
+const NO_MAJORITY = 'the swarm has no leader: tasks keep running, but nothing can be changed, and no task is replaced.'
 
-/**
- * @param start sets the node's availability
- * @throws failed-precondition `drain-ended`, `node-down`, `not-serving`, `volumes-stay`
- */
-export async function drainNode(cli: Cli, node: NodeObject, start: () => Promise<void>): Promise<void> {
-  const { ID, Description } = node
-  const name = Description.Hostname
-  const tasks = await listTasks(cli, { node: [ID] })
+const ONE_NODE = { noun: 'node', is: 'is', runs: 'runs', itIs: 'it is' }
+const SEVERAL_NODES = { noun: 'nodes', is: 'are', runs: 'run', itIs: 'they are' }
+
+/** The status is costly, because it asks all nodes. */
+const STATUS_PERIOD_MS = 2_000
+
+type SetAvailability = (node: NodeObject, availability: 'pause' | 'drain') => Promise<void>
+
+/** @throws failed-precondition `drain-ended`, `node-down`, `not-serving`, `volumes-stay` */
+export async function drainNodes(cli: Cli, nodes: readonly NodeObject[], set: SetAvailability): Promise<void> {
+  const NodeIDs = nodes.map(({ ID }) => ID)
+  const { noun, is, runs, itIs } = nodes.length === 1 ? ONE_NODE : SEVERAL_NODES
+  const subject = `${noun} ${formatHostnames(nodes)}`
+  const tasks = await listTasks(cli, { node: NodeIDs })
   const serving = await listServingTasks(cli)
-  await start()
-  const staying = await awaitDrain(cli, ID, () => requireDraining(cli, node))
+  const staying = await emptyNodes(cli, nodes, set)
   const StayingVolumes = staying.map((volume) => ({ Name: volume.Name, Reason: explainStay(volume) }))
   for (const { Name, Reason } of StayingVolumes) cli.stdout.write(`volume ${Name} stays: ${Reason}\n`)
-  const Dependents = await listDependents(cli, ID)
-  cli.stdout.write(formatDependents(name, Dependents))
+  const Dependents = await showDependents(cli, nodes)
 
   const waiting = [...new Set(staying.filter(({ MustMove }) => MustMove).flatMap(({ Users }) => Users))]
-  const stopped = new Set(serving.filter(({ NodeID }) => NodeID === ID).map(({ ServiceID }) => ServiceID))
+  const moved = serving.filter(({ NodeID = '' }) => NodeIDs.includes(NodeID))
+  const stopped = new Set(moved.map(({ ServiceID }) => ServiceID))
   const hasLeft = (service: ServiceObject): boolean =>
     stopped.has(service.ID) && !waiting.map(toServiceName).includes(service.Spec.Name)
   const failing = (await awaitResumption(cli, serving, hasLeft)).filter(({ kind }) => kind !== 'unplaced')
-  const KeepsMajority = await keepsMajority(cli, ID)
-  addToResult(cli, { Drained: { NodeID: ID, StayingVolumes, Dependents, KeepsMajority } })
-  if (failing.length > 0) throw toNotServing(`node ${name} is drained`, failing)
+  const KeepsMajority = await keepsMajority(cli, NodeIDs)
+  addToResult(cli, { Drained: { NodeID: NodeIDs[0] ?? '', NodeIDs, StayingVolumes, Dependents, KeepsMajority } })
+  if (failing.length > 0) throw toNotServing(`${subject} ${is} drained`, failing)
   if (waiting.length === 0) waiting.push(...(await listHomeless(cli, tasks)))
   if (waiting.length > 0)
     throw failedPrecondition(
       'volumes-stay',
-      `node ${name} runs no tasks and may be switched off, but these wait until it is active again: ${waiting.join(', ')}`,
+      `${subject} ${runs} no tasks and may be switched off, but these wait until ${itIs} active again: ${waiting.join(', ')}`,
     )
-  const subject = Dependents.length === 0 ? 'Node' : 'When you have dealt with that, node'
-  cli.stdout.write(`${subject} ${name} may be switched off.${KeepsMajority ? '' : ` ${NO_MAJORITY}`}\n`)
+  const opening =
+    Dependents.length === 0 ? subject.replace('node', 'Node') : `When you have dealt with that, ${subject}`
+  const warning = KeepsMajority ? '' : ` While ${itIs} off, ${NO_MAJORITY}`
+  cli.stdout.write(`${opening} may be switched off.${warning}\n`)
+}
+
+/** Starts the drains, and follows them to their end. Returns the volumes that stay. */
+async function emptyNodes(
+  cli: Cli,
+  nodes: readonly NodeObject[],
+  set: SetAvailability,
+): Promise<readonly SwarmVolume[]> {
+  // Each node is a request of its own. What leaves the first one must not go to the others meanwhile.
+  for (const node of nodes.slice(1)) if (node.Spec.Availability === 'active') await set(node, 'pause')
+  for (const node of nodes) await set(node, 'drain')
+  const nodeIds = nodes.map(({ ID }) => ID)
+  const showWaits = createWaitReporter(cli, nodeIds)
+  return await awaitDrain(cli, nodeIds, async () => {
+    for (const node of nodes) await requireDraining(cli, node)
+    await showWaits()
+  })
+}
+
+/** Returns a function that prints what the drains have begun to wait for. */
+function createWaitReporter(cli: Cli, nodeIds: readonly string[]): () => Promise<void> {
+  let shown = new Set<string>()
+  let askedAtMs = cli.now()
+  return async () => {
+    if (cli.now() - askedAtMs < STATUS_PERIOD_MS) return
+    const drains = (await listDrains(cli)).filter(({ NodeID }) => nodeIds.includes(NodeID))
+    askedAtMs = cli.now()
+    const waits = new Set(drains.flatMap(({ WaitsFor }) => WaitsFor))
+    for (const wait of waits) if (!shown.has(wait)) cli.stdout.write(`waiting for ${toTerminalLine(wait)}\n`)
+    shown = waits
+  }
+}
+
+/** The status may be unknown during an election, and the drain continues without it. */
+async function listDrains(cli: Cli): Promise<readonly NodeDrain[]> {
+  try {
+    return (await cli.client().call('GET /status')).Drains ?? []
+  } catch (error) {
+    if (hasClass(error, 'unavailable')) return []
+    throw error
+  }
+}
+
+async function showDependents(cli: Cli, nodes: readonly NodeObject[]): Promise<readonly string[]> {
+  const all: string[] = []
+  for (const { ID, Description } of nodes) {
+    const dependents = await listDependents(cli, ID)
+    cli.stdout.write(formatDependents(Description.Hostname, dependents))
+    all.push(...dependents)
+  }
+  return all
 }
 
 const explainStay = ({ Unmovable, Users }: SwarmVolume): string =>
@@ -72,11 +131,11 @@ async function listHomeless(cli: Cli, tasks: readonly TaskObject[]): Promise<rea
   })
 }
 
-/** Returns whether the other managers have a majority without this node. */
-async function keepsMajority(cli: Cli, nodeId: string): Promise<boolean> {
+/** Returns whether the other managers have a majority without these nodes. */
+async function keepsMajority(cli: Cli, nodeIds: readonly string[]): Promise<boolean> {
   const managers = (await cli.client().call('GET /nodes')).filter(({ ManagerStatus }) => ManagerStatus)
   const others = managers.filter(
-    ({ ID, ManagerStatus }) => ID !== nodeId && ManagerStatus?.Reachability === 'reachable',
+    ({ ID, ManagerStatus }) => !nodeIds.includes(ID) && ManagerStatus?.Reachability === 'reachable',
   )
   return others.length * 2 > managers.length
 }

@@ -1,5 +1,6 @@
-/** Shows what a drain or a failure of a node would do. */
-import type { NodeEvent, TaskForecast, VolumeForecast } from '../shared/api-types/forecast.ts'
+/** Shows what a drain or a failure of nodes would do. */
+import type { NodeEvent, PauseForecast, TaskForecast, VolumeForecast } from '../shared/api-types/forecast.ts'
+import { failedPrecondition } from '../shared/base/errors.ts'
 import { formatSize } from '../shared/base/units.ts'
 import type { Cli } from './command.ts'
 import { addToResult } from './json-result.ts'
@@ -7,11 +8,26 @@ import { renderTable } from './output/table.ts'
 import { toTerminalLine } from './output/terminal-text.ts'
 import type { NodeObject } from './swarm-types.ts'
 
-/** Returns the exit status: 1 if a task would have to wait. */
-export async function showForecast(cli: Cli, { ID, Description }: NodeObject, event: NodeEvent): Promise<number> {
-  const forecast = await cli.client().call('GET /nodes/{id}/forecast', { params: { id: ID }, query: { event } })
+/**
+ * Returns the exit status: 1 if a task would have to wait.
+ *
+ * @throws failed-precondition `manager-too-old`
+ */
+export async function showForecast(cli: Cli, nodes: readonly NodeObject[], event: NodeEvent): Promise<number> {
+  const [id = '', ...others] = nodes.map(({ ID }) => ID)
+  const query = { event, with: others }
+  const forecast = await cli.client().call('GET /nodes/{id}/forecast', { params: { id }, query })
+  const { Tasks, Volumes, Pauses, KeepsMajority } = forecast
+  // Such a manager has ignored the other nodes.
+  if (Pauses === undefined && others.length > 0)
+    throw failedPrecondition(
+      'manager-too-old',
+      'the manager is too old for a forecast of several nodes; upgrade it first',
+    )
   addToResult(cli, { Forecast: forecast })
-  const { Tasks, Volumes, KeepsMajority } = forecast
+  const dependents = await Promise.all(
+    nodes.map(async ({ ID, Description }) => formatDependents(Description.Hostname, await listDependents(cli, ID))),
+  )
   const waiting = Tasks.filter(({ Outcome }) => Outcome === 'waits').map(({ Name }) => toTerminalLine(Name))
   const parts = [
     formatTable(['TASK', 'WOULD'], Tasks, (task) => [task.Name, formatOutcome(task)]),
@@ -20,12 +36,23 @@ export async function showForecast(cli: Cli, { ID, Description }: NodeObject, ev
       volume.Size < 0 ? '' : formatSize(volume.Size),
       formatOutcome(volume),
     ]),
-    formatDependents(Description.Hostname, await listDependents(cli, ID)),
-    KeepsMajority ? '' : `While ${toTerminalLine(Description.Hostname)} is off, the managers have no majority.\n`,
+    formatPauses(Pauses),
+    ...dependents,
+    KeepsMajority ? '' : `Without ${formatHostnames(nodes)}, the managers have no majority.\n`,
     `${waiting.length === 0 ? 'No task would have to wait' : `These would be down: ${waiting.join(', ')}`}. Nothing was changed.\n`,
   ]
   cli.stdout.write(parts.filter((part) => part !== '').join('\n'))
   return waiting.length === 0 ? 0 : 1
+}
+
+export const formatHostnames = (nodes: readonly NodeObject[]): string =>
+  nodes.map(({ Description }) => toTerminalLine(Description.Hostname)).join(', ')
+
+function formatPauses(pauses: readonly PauseForecast[] | undefined): string {
+  if (pauses === undefined) return 'Services may pause. To see which ones, upgrade the managers.\n'
+  if (pauses.length === 0) return 'No service would pause.\n'
+  const lines = ['These services would pause:', ...pauses.map(({ Service, Effect }) => `- ${Service} ${Effect}`)]
+  return lines.map((line) => `${toTerminalLine(line)}\n`).join('')
 }
 
 /** Returns sentences that say what fails while the machine is off, besides its tasks and volumes. */

@@ -104,21 +104,21 @@ export async function awaitMove(cli: Cli, started: SwarmVolume): Promise<void> {
 const ENDED = ['complete', 'shutdown', 'failed', 'rejected', 'remove', 'orphaned']
 
 /**
- * Waits until a drained node has no tasks and no volumes that can move. Returns the volumes that stay there.
+ * Waits until drained nodes have no tasks and no volumes that can move. Returns the volumes that stay there.
  *
- * @param check throws when waiting has become pointless
+ * @param check is called in each round, and throws when waiting has become pointless
  */
 export async function awaitDrain(
   cli: Cli,
-  nodeId: string,
+  nodeIds: readonly string[],
   check: () => Promise<void>,
 ): Promise<readonly SwarmVolume[]> {
   const report = createReporter(cli)
   const names = new Map<string, string>()
   for (;;) {
     await check()
-    const volumes = (await fromSwarm(() => listSwarmVolumes(cli, { node: [nodeId] }))) ?? []
-    const tasks = await cli.client().call('GET /tasks', { query: { filters: { node: [nodeId] } } })
+    const volumes = (await fromSwarm(() => listSwarmVolumes(cli, { node: nodeIds }))) ?? []
+    const tasks = await cli.client().call('GET /tasks', { query: { filters: { node: nodeIds } } })
     const leaving = volumes.filter(
       ({ Operation, MustMove, Unmovable }) => Operation !== null || (MustMove && Unmovable === ''),
     )

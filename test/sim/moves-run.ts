@@ -19,7 +19,7 @@ import { SimClock } from './clock.ts'
 import { MovesChecker } from './moves-checker.ts'
 import type { RunResult } from './raft-run.ts'
 
-const NODES = ['n1', 'n2', 'n3', 'n4', 'n5']
+export const NODES = ['n1', 'n2', 'n3', 'n4', 'n5']
 const SERVICES = ['web', 'api', 'queue']
 const AGENT_PERIOD_MS = 500
 /** The tasks of this node never get ready while it is broken. */
@@ -38,11 +38,11 @@ export async function runMovesSeed(seed: number, minutes: number): Promise<RunRe
   return { seed, violations: [...violations], covered, simulatedMs: run.clock.monotonicMs() }
 }
 
-class MovesRun {
+export class MovesRun {
   readonly clock = new SimClock()
   readonly checker = new MovesChecker()
   readonly covered: Record<string, number> = {}
-  readonly #store = memoryStore(this.clock)
+  readonly store = memoryStore(this.clock)
   readonly #random: Random
   readonly #parts
   readonly #control
@@ -54,17 +54,17 @@ class MovesRun {
 
   constructor(seed: number) {
     this.#random = seededRandom(seed)
-    this.#parts = { store: this.#store, clock: this.#store.clock, random: seededRandom(seed + 1), logger: silentLogger }
+    this.#parts = { store: this.store, clock: this.store.clock, random: seededRandom(seed + 1), logger: silentLogger }
     this.#control = serviceHandlers({ ...this.#parts, logBroker: { logs: () => Promise.resolve() } })
-    this.#store.onCommit((commit) => this.checker.check(this.#view, commit, this.clock.monotonicMs()))
+    this.store.onCommit((commit) => this.checker.check(this.#view, commit, this.clock.monotonicMs()))
   }
 
   get #view(): ReadView {
-    return this.#store.view((view) => view)
+    return this.store.view((view) => view)
   }
 
-  async start(): Promise<void> {
-    await this.#store.update((view) => {
+  async start(minReplicas = 2): Promise<void> {
+    await this.store.update((view) => {
       view.create(
         'cluster',
         Cluster.fromPartial({ id: 'c', featureLevel: FEATURE_LEVEL, spec: { taskHistoryLimit: 2 } }),
@@ -72,24 +72,24 @@ class MovesRun {
       for (const id of NODES) view.create('node', Node.fromPartial({ id, description: { hostname: id }, ...HEALTHY }))
     })
     await this.#elect()
-    this.clock.every(AGENT_PERIOD_MS, () => void this.#store.update((view) => this.#runAgents(view)))
-    for (const name of SERVICES) await this.#control.createService({ spec: this.#drawSpec(name) })
+    this.clock.every(AGENT_PERIOD_MS, () => void this.store.update((view) => this.#runAgents(view)))
+    for (const name of SERVICES) await this.#control.createService({ spec: this.#drawSpec(name, minReplicas) })
   }
 
   /** Does one random thing, and lets some time pass. Half of the pauses are shorter than the start of a task. */
   async act(): Promise<void> {
     const nodeId = this.#pick(NODES)
     const setAvailability = (availability: NodeAvailability) => () =>
-      this.#changeNode(nodeId, { spec: { availability } })
+      this.changeNode(nodeId, { spec: { availability } })
     const actions: Readonly<Record<string, () => Promise<unknown>>> = {
       drains: setAvailability(NodeAvailability.DRAIN),
-      activations: () => this.#changeNode(nodeId, HEALTHY),
-      repairs: () => Promise.all(NODES.slice(0, 3).map((id) => this.#changeNode(id, HEALTHY))),
-      reboots: () => this.#changeNode(nodeId, { eviction: {} }),
-      labels: () => this.#changeNode(nodeId, { spec: { annotations: { labels: {} } } }),
-      nodeFailures: () => this.#changeNode(nodeId, { status: { state: NodeState.DOWN } }),
+      activations: () => this.changeNode(nodeId, HEALTHY),
+      repairs: () => Promise.all(NODES.slice(0, 3).map((id) => this.changeNode(id, HEALTHY))),
+      reboots: () => this.changeNode(nodeId, { eviction: {} }),
+      labels: () => this.changeNode(nodeId, { spec: { annotations: { labels: {} } } }),
+      nodeFailures: () => this.changeNode(nodeId, { status: { state: NodeState.DOWN } }),
       updates: () => this.#update(this.#pick(SERVICES)),
-      crashes: () => this.#store.update((view) => this.#crashTask(view)),
+      crashes: () => this.store.update((view) => this.#crashTask(view)),
       leaders: () => this.#elect(),
       brokenNodes: () => Promise.resolve((this.#isBroken = !this.#isBroken)),
     }
@@ -102,14 +102,14 @@ class MovesRun {
   /** A drain must end even onto a broken node. After its repair, every service must have its replicas. */
   async finish(): Promise<void> {
     const drained = NODES.slice(0, 2)
-    for (const id of NODES) await this.#changeNode(id, HEALTHY)
-    for (const id of drained) await this.#changeNode(id, { spec: { availability: NodeAvailability.DRAIN } })
+    for (const id of NODES) await this.changeNode(id, HEALTHY)
+    for (const id of drained) await this.changeNode(id, { spec: { availability: NodeAvailability.DRAIN } })
     const isEmpty = (nodeId: string): boolean => ![...this.#view.tasks({ nodeId })].some(mayRun)
     if (!(await this.clock.runUntil(() => drained.every(isEmpty), DRAIN_LIMIT_MS)))
       this.checker.violations.add('a drain has not ended')
 
     this.#isBroken = false
-    for (const id of drained) await this.#changeNode(id, HEALTHY)
+    for (const id of drained) await this.changeNode(id, HEALTHY)
     if (!(await this.clock.runUntil(() => SERVICES.every((name) => this.#isComplete(name)), 10 * 60_000)))
       this.checker.violations.add('a service lacks replicas, or has some of an old version')
   }
@@ -127,7 +127,7 @@ class MovesRun {
     return items[this.#random.below(items.length)]!
   }
 
-  #drawSpec(name: string): ServiceSpec {
+  #drawSpec(name: string, minReplicas: number): ServiceSpec {
     return ServiceSpec.fromPartial({
       annotations: { name },
       task: {
@@ -137,7 +137,12 @@ class MovesRun {
           maxReplicasPerNode: this.#pick([0, 0, 1]),
         },
       },
-      mode: { mode: { $case: 'replicated', value: { replicas: 2 + this.#random.below(MAX_REPLICAS - 1) } } },
+      mode: {
+        mode: {
+          $case: 'replicated',
+          value: { replicas: minReplicas + this.#random.below(MAX_REPLICAS - minReplicas + 1) },
+        },
+      },
       update: {
         parallelism: this.#pick([1, 1, 2]),
         order: this.#pick([UpdateOrder.STOP_FIRST, UpdateOrder.START_FIRST]),
@@ -165,8 +170,8 @@ class MovesRun {
     })
   }
 
-  #changeNode(id: string, { spec, status, ...others }: DeepPartial<Node>): Promise<void> {
-    return this.#store.update((view) => {
+  changeNode(id: string, { spec, status, ...others }: DeepPartial<Node>): Promise<void> {
+    return this.store.update((view) => {
       const node = view.get('node', id)!
       const changed = { ...node, ...others, spec: { ...node.spec, ...spec }, status: { ...node.status, ...status } }
       view.update('node', Node.fromPartial(changed))
@@ -177,20 +182,20 @@ class MovesRun {
   async #elect(): Promise<void> {
     for (const loop of this.#loops) await loop.stop()
     const up = NODES.filter((id) => !isLost(this.#view.get('node', id)))
-    for (const id of up) await this.#changeNode(id, { status: { state: NodeState.UNKNOWN } })
+    for (const id of up) await this.changeNode(id, { status: { state: NodeState.UNKNOWN } })
     const programmed = { allProgrammedSince: () => true, onChange: () => () => undefined }
     const parts = this.#parts
     this.#loops = [...createOrchestration({ ...parts, programmed }), createAllocator(parts), createScheduler(parts)]
     for (const loop of this.#loops) await loop.start()
     await this.clock.run(1_000)
-    for (const id of up) await this.#changeNode(id, { status: { state: NodeState.READY } })
+    for (const id of up) await this.changeNode(id, { status: { state: NodeState.READY } })
   }
 
   #crashTask(view: WriteView): void {
     const running = [...view.list('task')].filter((task) => stateOf(task) === TaskState.RUNNING && shouldRun(task))
     const reachable = running.filter(({ nodeId }) => !isLost(view.get('node', nodeId)))
     // An update tolerates the failure of its own task, and goes on. The checker cannot see that.
-    const settled = reachable.filter((task) => this.#store.clock.wallMs() - (task.status?.appliedAtMs ?? 0) > 6_000)
+    const settled = reachable.filter((task) => this.store.clock.wallMs() - (task.status?.appliedAtMs ?? 0) > 6_000)
     if (settled.length > 0) this.#report(view, this.#pick(settled), TaskState.FAILED)
   }
 
@@ -221,7 +226,7 @@ class MovesRun {
   }
 
   #report(view: WriteView, task: Task, state: TaskState): void {
-    const nowMs = this.#store.clock.wallMs()
+    const nowMs = this.store.clock.wallMs()
     const status = TaskStatus.fromPartial({
       state,
       appliedAtMs: nowMs,

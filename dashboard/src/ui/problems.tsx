@@ -1,6 +1,6 @@
 import { useState } from 'preact/hooks'
 import { describeNewerImages } from '../../../src/shared/api-types/newer-images.ts'
-import type { ClusterStatus, Problem } from '../../../src/shared/api-types/status.ts'
+import type { ClusterStatus, NodeDrain, Problem } from '../../../src/shared/api-types/status.ts'
 import { href, useRoute } from '../app/router.ts'
 import { useMay } from '../data/user.ts'
 import { Words } from './command.tsx'
@@ -36,6 +36,33 @@ function findHelp(
 export function Advice({ text }: { readonly text: string }) {
   return (
     <>{text.split(/"((?:essaim|docker) [^"]*)"/).map((part, index) => (index % 2 ? <Words text={part} /> : part))}</>
+  )
+}
+
+export function DrainWaits({ drain }: { readonly drain: NodeDrain | undefined }) {
+  return (
+    <>
+      {drain?.WaitsFor.map((wait) => (
+        <p key={wait}>Waiting for {wait}.</p>
+      ))}
+    </>
+  )
+}
+
+/** Shows the drains that are under way. */
+export function Drains({ status }: { readonly status: ClusterStatus | undefined }) {
+  if (status?.Drains === undefined) return null
+  return (
+    <div class="problems" role="status">
+      {status.Drains.map((drain) => (
+        <Notice key={drain.NodeID} tone="busy">
+          <p>
+            <strong>Node {drain.Node} is being drained.</strong>
+          </p>
+          <DrainWaits drain={drain} />
+        </Notice>
+      ))}
+    </div>
   )
 }
 

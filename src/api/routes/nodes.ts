@@ -3,6 +3,7 @@ import type { Empty, ListRequest, NodeList, RemoveRequest, UpdateNodeRequest } f
 import type { Forecast, ForecastRequest } from '../../../proto/gen/forecast.ts'
 import type { Node } from '../../../proto/gen/objects.ts'
 import type { NodeForecast } from '../../shared/api-types/forecast.ts'
+import { failedPrecondition } from '../../shared/base/errors.ts'
 import { apiNode, toNodeSpec } from '../convert/nodes.ts'
 import { readBody } from '../fields/index.ts'
 import { checkFilterKeys, type ApiRoute, type RouteContext } from '../route.ts'
@@ -62,15 +63,24 @@ async function remove(ctx: RouteContext, { control }: NodeRouteDeps): Promise<vo
 async function forecast(ctx: RouteCall<'GET /nodes/{id}/forecast'>, { control }: NodeRouteDeps): Promise<NodeForecast> {
   const { event } = ctx.query
   const { id: nodeId } = await control.getNode({ reference: ctx.params.id }, ctx.signal)
+  const nodeIds = new Set([nodeId])
+  for (const reference of ctx.query.with ?? []) nodeIds.add((await control.getNode({ reference }, ctx.signal)).id)
   const managers = (await control.listNodes({ filters: {} }, ctx.signal)).nodes.filter(({ manager }) => manager)
   const others = managers
     .map(apiNode)
-    .filter((node) => node.ID !== nodeId && node.ManagerStatus?.Reachability === 'reachable')
+    .filter((node) => !nodeIds.has(node.ID) && node.ManagerStatus?.Reachability === 'reachable')
   const fails = event === 'failure'
   const keepsMajority = others.length * 2 > managers.length
-  const { tasks, volumes } = await control.forecastNode({ nodeId, fails, keepsMajority }, ctx.signal)
+  const request = { nodeId, otherNodeIds: [...nodeIds].slice(1), fails, keepsMajority }
+  const { tasks, volumes, pauses, isComplete } = await control.forecastNode(request, ctx.signal)
+  if (!isComplete && nodeIds.size > 1)
+    throw failedPrecondition(
+      'manager-too-old',
+      'the leader is too old for a forecast of several nodes; upgrade it first',
+    )
   return {
     KeepsMajority: keepsMajority,
+    ...(isComplete && { Pauses: pauses.map(({ name, effect }) => ({ Service: name, Effect: effect })) }),
     Tasks: tasks.map(({ name, serviceName, hostname, reason, ends }) => ({
       Name: name,
       Service: serviceName,

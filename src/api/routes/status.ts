@@ -46,9 +46,8 @@ export function statusRoutes(deps: StatusRouteDeps): readonly ApiRoute[] {
 }
 
 async function status(ctx: Caller, deps: StatusRouteDeps): Promise<ClusterStatus> {
-  const { problems, hasMajority, nodes, stacks, maintenance, reminder, stopped, newerImages } = await deps.problems(
-    ctx.signal,
-  )
+  const { problems, hasMajority, nodes, stacks, maintenance, reminder, stopped, newerImages, drains } =
+    await deps.problems(ctx.signal)
   const Stopped = stopped
     .filter(({ stack }) => maySee(ctx.user, stack))
     .map(({ name, stack, replicas, waitingFailovers }) => ({
@@ -65,6 +64,7 @@ async function status(ctx: Caller, deps: StatusRouteDeps): Promise<ClusterStatus
       BaseImages: baseImages,
       FollowsGit: followsGit,
     }))
+  const Drains = drains.map(({ nodeId, hostname, waits }) => ({ NodeID: nodeId, Node: hostname, WaitsFor: waits }))
   const isAdmin = ctx.user === undefined || hasRole(ctx.user, 'admin')
   return {
     Problems: problems.flatMap((problem) => toVisibleProblem(ctx.user, problem) ?? []).map(toApiProblem),
@@ -72,6 +72,7 @@ async function status(ctx: Caller, deps: StatusRouteDeps): Promise<ClusterStatus
     Nodes: nodes,
     Services: stacks.filter((stack) => maySee(ctx.user, stack)).length,
     ...(maintenance && isAdmin && { Maintenance: maintenance }),
+    ...(Drains.length > 0 && isAdmin && { Drains }),
     ...(reminder && isAdmin && { Reminder: reminder }),
     ...(Stopped.length > 0 && { Stopped }),
     ...(NewerImages.length > 0 && { NewerImages }),

@@ -164,20 +164,25 @@ const update: CommandSpec = {
 
 const drain: CommandSpec = {
   name: 'drain',
-  arguments: '<node>',
-  help: 'Move the tasks and volumes off a node, and wait until it may be switched off (Essaim only)',
+  arguments: '<node...>',
+  help: 'Move the tasks and volumes off nodes, and wait until they may be switched off (Essaim only)',
   options: [
-    { flags: '--dry-run', help: 'Only show where the tasks and volumes would go' },
-    { flags: '--failure', help: 'With --dry-run: show what would happen if the node failed' },
+    { flags: '--dry-run', help: 'Only show where the tasks and volumes would go, and which services would pause' },
+    { flags: '--failure', help: 'With --dry-run: show what would happen if the nodes failed' },
   ],
-  async run(cli, [reference = ''], { dryRun, failure }) {
+  async run(cli, references, { dryRun, failure }) {
     if (failure === true && dryRun !== true) throw invalidArgument('flag', '--failure needs --dry-run')
-    const params = { id: await nodeReference(cli.client(), reference) }
-    const node = await cli.client().call('GET /nodes/{id}', { params })
-    if (dryRun === true)
-      return await (await import('../node-forecast.ts')).showForecast(cli, node, failure === true ? 'failure' : 'drain')
-    const { drainNode } = await import('../node-drain.ts')
-    await drainNode(cli, node, () => updateNode(cli, node.ID, (spec) => ({ ...spec, Availability: 'drain' })))
+    const byId = new Map<string, NodeObject>()
+    for (const reference of references) {
+      const params = { id: await nodeReference(cli.client(), reference) }
+      const node = await cli.client().call('GET /nodes/{id}', { params })
+      byId.set(node.ID, node)
+    }
+    const nodes = [...byId.values()]
+    const event = failure === true ? 'failure' : 'drain'
+    if (dryRun === true) return await (await import('../node-forecast.ts')).showForecast(cli, nodes, event)
+    const { drainNodes } = await import('../node-drain.ts')
+    await drainNodes(cli, nodes, ({ ID }, Availability) => updateNode(cli, ID, (spec) => ({ ...spec, Availability })))
     return 0
   },
 }

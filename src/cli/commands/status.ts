@@ -2,7 +2,7 @@
 import { readFileSync } from 'node:fs'
 import { text } from 'node:stream/consumers'
 import { ALERT_FORMATS, type AlertTarget } from '../../shared/api-types/status.ts'
-import type { ClusterStatus, Problem } from '../../shared/api-types/status.ts'
+import type { ClusterStatus, NodeDrain, Problem } from '../../shared/api-types/status.ts'
 import { failedPrecondition, unavailable } from '../../shared/base/errors.ts'
 import type { Cli, CommandSpec, GroupSpec } from '../command.ts'
 import { describeNewerImages } from '../../shared/api-types/newer-images.ts'
@@ -35,6 +35,11 @@ function renderStatus({ Problems, Nodes, Services }: ClusterStatus): string {
   return blocks.join('\n')
 }
 
+function renderDrain({ Node, WaitsFor }: NodeDrain): string {
+  const lines = [`The drain of ${Node} waits for:`, ...WaitsFor.map((wait) => `- ${wait}`)]
+  return `${lines.join('\n')}\n\n`
+}
+
 const status: CommandSpec = {
   name: 'status',
   help: "List the cluster's problems; the exit status is 0 only if there is none",
@@ -44,6 +49,7 @@ const status: CommandSpec = {
     const format = options['format'] as string | undefined
     const listing = { fields: PROBLEM_FIELDS, columns: '{{.Severity}}\t{{.Kind}}\t{{.Name}}\t{{.Message}}', format }
     if (state.Maintenance && !format) cli.stdout.write(`${state.Maintenance}\n\n`)
+    if (!format) cli.stdout.write((state.Drains ?? []).map(renderDrain).join(''))
     cli.stdout.write(format ? renderListing(state.Problems, { ...listing, quiet: undefined }) : renderStatus(state))
     if (!format) for (const line of describeStopped(state.Stopped ?? [])) cli.stdout.write(`${line}\n`)
     if (!format) for (const each of state.NewerImages ?? []) cli.stderr.write(`${describeNewerImages(each)}\n`)

@@ -1,6 +1,6 @@
 /** The handlers that predict the effects of a drain or a failure of a node. */
 import type { Capacity, Forecast, ForecastRequest } from '../../../proto/gen/forecast.ts'
-import { computeCapacity, forecastNode } from '../forecast/index.ts'
+import { computeCapacity, forecastNodes } from '../forecast/index.ts'
 import { NO_SAMPLES } from '../placement/index.ts'
 import type { ControlParts } from './parts.ts'
 import { find } from './references.ts'
@@ -12,11 +12,12 @@ export function forecastHandlers({ store, clock, random, usage }: ControlParts) 
       return store.view((view) => computeCapacity(view, readSamples()))
     },
 
-    async forecastNode(request: ForecastRequest): Promise<Forecast> {
-      const nowMs = clock.wallMs()
-      return store.draft((draft) =>
-        forecastNode(draft, find(draft, 'node', request.nodeId), request, { samples: readSamples(), nowMs, random }),
-      )
+    async forecastNode({ nodeId, otherNodeIds, fails, keepsMajority }: ForecastRequest): Promise<Forecast> {
+      const context = { samples: readSamples(), nowMs: clock.wallMs(), random }
+      return store.draft((draft) => {
+        const nodes = [...new Set([nodeId, ...otherNodeIds])].map((id) => find(draft, 'node', id))
+        return forecastNodes(draft, nodes, { event: fails ? 'failure' : 'drain', keepsMajority }, context)
+      })
     },
   }
 }

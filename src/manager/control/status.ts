@@ -35,6 +35,7 @@ import {
 import { certificateStates } from '../acme/index.ts'
 import { lacksProtection } from '../containment-change.ts'
 import { isAccepted, listExposedPorts } from '../exposed-ports.ts'
+import { listDrains } from '../forecast/index.ts'
 import { listUnreviewedGrants } from '../grant-reviews.ts'
 import { findDeployerDomains } from '../http-services.ts'
 import { staysFinished } from '../task-rules/exit-marks.ts'
@@ -85,6 +86,7 @@ export function createStatusHandlers(components: StatusComponents) {
       maintenance: describeOpen(facts.maintenance),
       reminder: formatReminder(facts),
       stopped: listStoppedServices(facts),
+      drains: hasMajority ? store.view((view) => listDrains(view, facts.nowMs)) : [],
       newerImages: store.view((view) => components.listNewerImages?.(view) ?? []),
     }
   }

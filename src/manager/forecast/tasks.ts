@@ -1,4 +1,4 @@
-/** Replaces the tasks of a node in the draft, and lets a scheduler of its own place the replacements. */
+/** Replaces the tasks of the nodes in the draft, and lets a scheduler of its own place the replacements. */
 import type { TaskFate } from '../../../proto/gen/forecast.ts'
 import { TaskState, TaskStatus, type Service, type Task } from '../../../proto/gen/objects.ts'
 import { slotInput } from '../orchestrator/slot-input.ts'
@@ -16,9 +16,10 @@ import { formatSize } from '../../shared/base/units.ts'
 type Outcome = Partial<Pick<TaskFate, 'hostname' | 'reason' | 'ends'>>
 
 export function forecastTasks(scenario: Scenario): readonly TaskFate[] {
-  const { draft, nodeId } = scenario
+  const { draft, nodeIds } = scenario
+  const tasks = nodeIds.flatMap((nodeId) => [...draft.tasks({ nodeId })])
   const slots = new Map<string, { readonly serviceName: string; readonly next: Task | Outcome }>()
-  for (const task of [...draft.tasks({ nodeId })].filter((each) => shouldRun(each) && !isDead(each))) {
+  for (const task of tasks.filter((each) => shouldRun(each) && !isDead(each))) {
     const service = draft.get('service', task.serviceId)
     if (service === undefined) continue
     const serviceName = service.spec?.annotations?.name ?? ''
@@ -42,7 +43,7 @@ const isPerNode = (service: Service): boolean => effectiveMode(service)?.$case.s
 
 /** Returns the task that takes the slot, or why there is none. */
 function replace(scenario: Scenario, service: Service, task: Task): Task | Outcome {
-  const { draft, nodeId, obstacle, nowMs } = scenario
+  const { draft, nodeIds, obstacle, nowMs } = scenario
   if (isPerNode(service)) return { ends: true, reason: 'a global service has one task on each node' }
   if (obstacle !== undefined) return { reason: obstacle }
   const make = (desiredState: TaskState): Task => ({ ...createPending(scenario, service, task), desiredState })
@@ -50,7 +51,8 @@ function replace(scenario: Scenario, service: Service, task: Task): Task | Outco
   const { steps } = decideSlot({ ...input, job: service.jobStatus !== undefined })
   const created = steps.find((step) => step.type === 'create')?.task
   if (created !== undefined) draft.create('task', created)
-  const successor = created ?? input.tasks.find((each) => shouldRun(each) && !isDead(each) && each.nodeId !== nodeId)
+  const successor =
+    created ?? input.tasks.find((each) => shouldRun(each) && !isDead(each) && !nodeIds.includes(each.nodeId))
   if (successor !== undefined) return successor
   if (standingOf(draft, task) !== 'anchored') return { ends: true, reason: 'its restart policy allows no new task' }
   const names = task.volumeIds.flatMap((id) => draft.get('volume', id)?.name ?? [])

@@ -11,8 +11,9 @@ import { groupOf, needsMove, planMove, startMove } from '../volumes/moves.ts'
 import { abortOperation, destinationOf, startOperation } from '../volumes/operations.ts'
 import type { Scenario } from './scenario.ts'
 
-export function forecastVolumes(scenario: Scenario): readonly VolumeFate[] {
-  const { draft, nodeId, fails, obstacle, nowMs } = scenario
+export function forecastVolumes(scenario: Scenario, nodeId: string): readonly VolumeFate[] {
+  const { draft, nodeIds, event, obstacle, nowMs } = scenario
+  const fails = event === 'failure'
   const listOwned = (): readonly Volume[] =>
     draft.byName('volume', volumeKeys.node(nodeId)).filter((volume) => volume.nodeId === nodeId && !volume.removing)
   if (fails)
@@ -25,7 +26,9 @@ export function forecastVolumes(scenario: Scenario): readonly VolumeFate[] {
       reasons.set(id, obstacle ?? (fails ? failOver(scenario, volume) : move(scenario, volume)))
   }
   return listOwned().map((volume) => {
-    const { id, name, sizeBytes } = volume
+    const { id, sizeBytes } = volume
+    // Several nodes can each have a volume of one name.
+    const name = nodeIds.length > 1 ? `${volume.name}@${hostnameOf(draft, nodeId)}` : volume.name
     return destinationOf(volume) === nodeId
       ? { name, sizeBytes, hostname: '', reason: reasons.get(id) ?? '' }
       : { name, sizeBytes, hostname: hostnameOf(draft, destinationOf(volume)), reason: '' }

@@ -1,20 +1,16 @@
-/** Reads from the store what the plan of a maintenance needs, and what a reboot would interrupt. Pure. */
-import type { MachineReport, RebootForecast_Interruption } from '../../../proto/gen/maintenance.ts'
-import { NodeAvailability, NodeState, RestartCondition, TaskState } from '../../../proto/gen/objects.ts'
+/** Reads from the store what the plan of a maintenance needs. Pure. */
+import type { MachineReport } from '../../../proto/gen/maintenance.ts'
+import { NodeState, RestartCondition, TaskState } from '../../../proto/gen/objects.ts'
 import type { Maintenance_Turn as Turn, Node, Service, Task } from '../../../proto/gen/objects.ts'
-import type { Random } from '../../shared/base/random.ts'
 import { toPlainText } from '../../shared/base/safe-text.ts'
-import { forecastTasks } from '../forecast/index.ts'
 import { eligibility } from '../task-rules/eligibility.ts'
 import { shouldRun, newestFirst, stateOf } from '../task-rules/task-life.ts'
 import { listActiveTasks, listEarlyLeavers } from '../task-rules/departure.ts'
-import { startsFirstInMove } from '../task-rules/start-first.ts'
 import { DEFAULT_MONITOR_MS } from '../task-rules/update-status.ts'
 import type { MemberStatus } from '../raft/contract.ts'
 import { effectiveMode } from '../service-state.ts'
-import { volumeKeys, type ReadView, type WriteView } from '../store/index.ts'
+import { volumeKeys, type ReadView } from '../store/index.ts'
 import type { MaintenanceFacts, NodeHealth } from './plan.ts'
-import type { SamplesByNode } from '../placement/index.ts'
 import { findChosenCondition } from '../task-rules/servers.ts'
 
 export function readFacts(
@@ -129,42 +125,4 @@ function findRemainingTask(view: ReadView, nodeId: string): string {
   return service.jobStatus
     ? `job ${nameOf(service)} still runs`
     : `a task of service ${nameOf(service)} has not stopped yet`
-}
-
-/**
- * Returns the services that would have no running task for a while.
- *
- * @param draft is left in a state that must not be stored
- */
-export function forecastReboot(
-  draft: WriteView,
-  node: Node,
-  context: { readonly samples: SamplesByNode; readonly nowMs: number; readonly random: Random },
-): readonly RebootForecast_Interruption[] {
-  const groups = groupTasks(draft, node.id)
-  const alone = [...groups.keys()].filter(({ id }) => {
-    const running = listRunning(draft, id)
-    return running.length > 0 && running.every(({ nodeId }) => nodeId === node.id)
-  })
-  draft.update('node', { ...node, eviction: {} })
-  const fates = forecastTasks({ draft, nodeId: node.id, fails: false, obstacle: undefined, ...context })
-  const describe = (service: Service): string => {
-    const own = fates.filter(({ serviceName }) => serviceName === nameOf(service))
-    const moves = own.find(({ hostname }) => hostname !== '')
-    const volumes = (groups.get(service) ?? []).flatMap(({ volumeIds }) =>
-      volumeIds.map((id) => draft.get('volume', id)),
-    )
-    if (effectiveMode(service)?.$case.endsWith('Job')) return ''
-    if (!isRestarted(service)) return 'ends, and its restart policy allows no new task'
-    if (moves)
-      return own.length > 1 || startsFirstInMove(draft, service) ? '' : `is down while it restarts on ${moves.hostname}`
-    if (node.spec?.availability === NodeAvailability.PAUSE)
-      return 'is down until you activate the node: a paused node starts no task'
-    if (volumes.length > 0 && volumes.every((volume) => volume?.replication?.copies.some(({ excluded }) => !excluded)))
-      return 'is down until the node is back, or a replica of its data takes over'
-    return `is down until the node is back: ${volumes.length > 0 ? 'its data is there' : 'no other node can run it'}`
-  }
-  return alone
-    .map((service) => ({ nodeId: node.id, serviceName: nameOf(service), effect: describe(service) }))
-    .filter(({ effect }) => effect !== '')
 }

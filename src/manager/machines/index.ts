@@ -14,7 +14,8 @@ import type { Random } from '../../shared/base/random.ts'
 import { describeMaintenance } from '../../shared/problems/index.ts'
 import type { RaftNode } from '../raft/contract.ts'
 import type { Store, WriteView } from '../store/index.ts'
-import { forecastReboot, readFacts } from './facts.ts'
+import { forecastNodes } from '../forecast/index.ts'
+import { readFacts } from './facts.ts'
 import { planMaintenance } from './plan.ts'
 import { NO_SAMPLES } from '../placement/index.ts'
 import type { SampleFeed } from '../usage.ts'
@@ -61,14 +62,15 @@ export function createMaintenanceHandlers({ store, random, raft, usage }: Mainte
       const voters = raft.status().members.filter(({ voter }) => voter)
       const effect =
         'the managers have no majority: containers on other nodes keep running, but nothing can be changed or replaced'
-      const samples = usage?.samples() ?? NO_SAMPLES
+      const context = { samples: usage?.samples() ?? NO_SAMPLES, nowMs: store.clock.wallMs(), random }
       const interruptions = nodeIds.flatMap((nodeId) => [
         ...(voters.length < 3 && voters.some((voter) => voter.nodeId === nodeId)
           ? [{ nodeId, serviceName: '', effect }]
           : []),
         ...store.draft((draft) => {
           const node = draft.get('node', nodeId)
-          return node ? forecastReboot(draft, node, { samples, nowMs: store.clock.wallMs(), random }) : []
+          const pauses = node ? forecastNodes(draft, [node], { event: 'reboot' }, context).pauses : []
+          return pauses.map((pause) => ({ nodeId, serviceName: pause.name, effect: pause.effect }))
         }),
       ])
       return { interruptions }

@@ -19,6 +19,7 @@ import { applySteps, type StoreStep } from './steps.ts'
 import { newTask } from './task-factory.ts'
 import { TimerQueue } from './timer-queue.ts'
 import { byKey, decideFailure, decideUpdate, type SlotKey, type UpdateProgress } from './update.ts'
+import { findMoveLimit } from '../task-rules/departure.ts'
 import { staysFinished } from '../task-rules/exit-marks.ts'
 import { isRollingBack, updateConfigOf, isPaused } from '../task-rules/update-status.ts'
 import { findTaskContainment } from '../../shared/access/index.ts'
@@ -283,7 +284,7 @@ class ServiceLoop extends RoundLoop {
 
   /** Lets as many ready tasks leave their nodes as the service can spare. Moves go before the update, so drains end. */
   #move(view: WriteView, service: Service, state: ServiceState, budget: Budget): boolean {
-    const limit = Math.max(1, service.spec?.update?.parallelism ?? 1)
+    const limit = findMoveLimit(service)
     if (state.queued.size === 0 || state.busy.size >= limit) return true
     const context = this.#context(view, service)
     for (const key of [...state.queued].sort(byKey)) {

@@ -32,6 +32,11 @@ export function findDeparture(view: ReadView, service: Service, task: Task): Dep
   return breaksConstraints(service, task, node) && standingOf(view, task) === 'free' ? 'constraint' : undefined
 }
 
+/** Returns how many ready replicas a service gives up at a time. Unlike in an update, a parallelism of 0 means one. */
+export function findMoveLimit({ spec }: Service): number {
+  return Math.max(1, spec?.update?.parallelism ?? 1)
+}
+
 /** A job may finish first. A task that nothing would replace runs until the machine stops. */
 function leavesForReboot({ jobStatus, spec }: Service): boolean {
   return jobStatus === undefined && findChosenCondition(spec) !== RestartCondition.NONE

@@ -64,6 +64,11 @@ function staysDown(task: Task): boolean {
 const isVictim = (task: Task): boolean =>
   toState(task) < TaskState.RUNNING || findTaskCause(task.status)?.code === 'node-fault'
 
+function isNodeToBlame({ status }: Task): boolean {
+  const code = findTaskCause(status)?.code
+  return code === 'node-down' || code === 'node-fault'
+}
+
 export function findServiceProblem(facts: StatusFacts, subject: CheckedService): ProblemFinding | undefined {
   const diagnosis = subject.isJob
     ? findFailedJob(facts, subject)
@@ -146,6 +151,7 @@ function findCrashLoop(facts: StatusFacts, { service, slots }: CheckedService): 
   const isPeriodic = (service.spec?.task?.restart?.delayNs ?? 0) >= PERIODIC_DELAY_NS
   const isRecentEnd = (task: Task): boolean =>
     (toState(task) === TaskState.FAILED || (hasCompleted(task) && !isPeriodic && !isFinished(task))) &&
+    !isNodeToBlame(task) &&
     facts.nowMs - toChangedMs(task) < LOOP_WINDOW_MS
   for (const tasks of slots) {
     const current = tasks.find(shouldRun)
@@ -153,10 +159,7 @@ function findCrashLoop(facts: StatusFacts, { service, slots }: CheckedService): 
     const ends = listRuns(ofSpec).filter(isRecentEnd)
     if (ends.length < LOOP_ENDS || current === undefined || (isStuck(current) && !isRestarting(current))) continue
     if (isDown(facts.nodes.get(current.nodeId))) continue
-    const stableMs = Math.max(MIN_STABLE_MS, 2 * measureLongestRunMs(ends))
-    // While its node is silent, a task only seems to keep running.
-    const isReported = facts.nodes.get(current.nodeId)?.status?.state === NodeState.READY
-    if (isReported && toState(current) === TaskState.RUNNING && facts.nowMs - toChangedMs(current) > stableMs) continue
+    if (hasRecovered(facts, current, ends)) continue
     const text = findTaskCause(ends[0]?.status)?.code === 'evicted' ? 'keeps losing its tasks' : 'crashes repeatedly'
     // The store keeps only the last tasks, so it does not know when the loop began.
     const loop = { kind: 'crash-loop', critical: true, text, task: ends[0], sinceMs: 0 } as const
@@ -166,6 +169,16 @@ function findCrashLoop(facts: StatusFacts, { service, slots }: CheckedService): 
     return { ...loop, advice: `${advise(name, ends[0])}; if a leftover file is the cause, ${fromImage}` }
   }
   return undefined
+}
+
+/** Returns true if the slot has worked for long enough since its last crash. */
+function hasRecovered({ nodes, nowMs }: StatusFacts, current: Task, ends: readonly Task[]): boolean {
+  const stableMs = Math.max(MIN_STABLE_MS, 2 * measureLongestRunMs(ends))
+  // A crashed task is replaced immediately, so a much later task comes from a move.
+  if (toCreatedMs(current) - Math.max(...ends.map(toChangedMs)) > stableMs) return true
+  // While its node is silent, a task only seems to keep running.
+  const isReported = nodes.get(current.nodeId)?.status?.state === NodeState.READY
+  return isReported && toState(current) === TaskState.RUNNING && nowMs - toChangedMs(current) > stableMs
 }
 
 /** @param ends newest first. A restarted run began after the end before it, and a first run with its task */

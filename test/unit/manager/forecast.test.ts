@@ -1,9 +1,9 @@
 /** The forecast of a drain or a failure of node a. test/e2e/stacks.test.ts compares one with a real drain. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { RestartCondition, Service } from '../../../proto/gen/objects.ts'
+import { NodeState, RestartCondition, Service, TaskState } from '../../../proto/gen/objects.ts'
 import { systemRandom } from '../../../src/shared/base/ids.ts'
-import { forecastNode } from '../../../src/manager/forecast/index.ts'
+import { forecastNodes, listDrains } from '../../../src/manager/forecast/index.ts'
 import { node, service, storeWith, task, volume, type World } from './volumes/world.ts'
 
 async function forecast(world: World, fails: boolean, keepsMajority = true): Promise<string> {
@@ -12,10 +12,10 @@ async function forecast(world: World, fails: boolean, keepsMajority = true): Pro
     store.view((view) => JSON.stringify([[...view.list('node')], [...view.list('task')], [...view.list('volume')]]))
   const before = dump()
   const { tasks, volumes } = store.draft((draft) =>
-    forecastNode(
+    forecastNodes(
       draft,
-      draft.get('node', 'a') ?? assert.fail(),
-      { fails, keepsMajority },
+      [draft.get('node', 'a') ?? assert.fail()],
+      { event: fails ? 'failure' : 'drain', keepsMajority },
       { samples: new Map(), nowMs: 1e6, random: systemRandom },
     ),
   )
@@ -92,4 +92,62 @@ test('in a forecast, the tasks of global services and of services without restar
     await forecast({ services: [agent, once], tasks }, false),
     /^agent ends: .*\nweb.1 ends: its restart policy/,
   )
+})
+
+async function listPauses(world: World, event: 'drain' | 'failure', nodeIds = ['a']): Promise<string> {
+  const context = { samples: new Map(), nowMs: 1e6, random: systemRandom }
+  const { pauses } = (await storeWith(world)).draft((draft) => {
+    const nodes = nodeIds.map((id) => draft.get('node', id)!)
+    return forecastNodes(draft, nodes, { event }, context)
+  })
+  return pauses.map(({ name, effect }) => `${name} ${effect}`).join('\n')
+}
+
+test('a forecast says why a service with data pauses, and moves the data to none of the named nodes', async () => {
+  assert.equal(
+    await listPauses(withDb(), 'drain', ['a', 'b']),
+    'db is down while the last changes of its data move to c',
+  )
+  assert.match(await listPauses(withDb({ hasContainers: true }), 'drain'), /active again: its data is there$/)
+  assert.match(await listPauses(replicated(true), 'failure'), /^db is down while it restarts on c/)
+  assert.match(await listPauses(replicated(true), 'failure', ['a', 'c']), /is back: its data is there$/)
+})
+
+test('a replica on a node that is down prevents no pause', async () => {
+  const world = { services: [web], tasks: [task(web, 1, { nodeId: 'a' }), task(web, 2, { nodeId: 'b' })] }
+  assert.equal(await listPauses(world, 'drain'), '')
+  const nodes = [node('b', { state: NodeState.DOWN })]
+  assert.match(await listPauses({ ...world, nodes }, 'drain'), /one ready replica/)
+})
+
+async function listWaits(world: World): Promise<readonly string[]> {
+  const store = await storeWith({ nodes: [node('a', { drained: true })], ...world })
+  return store.view((view) => listDrains(view, 1e6)).flatMap(({ waits }) => waits)
+}
+
+test('a drain waits for the replacement that uses the limit, and not for one that has missed its deadline', async () => {
+  const starting = { status: { state: TaskState.STARTING } }
+  const tasks = [
+    task(web, 1, { ...starting, nodeId: 'b', unreadySinceMs: 1 }),
+    task(web, 2, { ...starting, nodeId: 'c', unreadySinceMs: 1e6 }),
+    task(web, 3, { nodeId: 'a' }),
+  ]
+  assert.deepEqual(await listWaits({ services: [web], tasks }), ['web.2 to become ready on c (at most 5 minutes)'])
+})
+
+test('a drain waits for a stopping task and for a volume, unless its node is down', async () => {
+  const tasks = [task(web, 1, { nodeId: 'a', desiredState: TaskState.SHUTDOWN })]
+  assert.deepEqual(await listWaits({ services: [web], tasks }), ['web.1 to stop (its grace period is 10 s)'])
+  assert.deepEqual(await listWaits(withDb()), ['the move of volume data to begin', 'db, which leaves with its data'])
+  assert.deepEqual(await listWaits({ ...withDb(), nodes: [node('a', { drained: true, state: NodeState.DOWN })] }), [])
+})
+
+test('in a drain, a parallelism of 0 means one replica at a time', async () => {
+  const tasks = [task(web, 1, { nodeId: 'a' }), task(web, 2, { nodeId: 'a' })]
+  const drainWith = (parallelism: number) => {
+    const services = [Service.fromPartial({ ...web, spec: { ...web.spec, update: { parallelism } } })]
+    return listPauses({ services, tasks }, 'drain')
+  }
+  assert.equal(await drainWith(0), '')
+  assert.match(await drainWith(2), /a parallelism of 2 lets all its replicas stop together/)
 })

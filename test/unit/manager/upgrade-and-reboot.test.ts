@@ -11,7 +11,8 @@ import { isOpen, type Order } from '../../../src/shared/api-types/maintenance.ts
 import { FEATURE_LEVEL, OLDEST_LEVEL } from '../../../src/shared/base/feature-level.ts'
 import { systemRandom } from '../../../src/shared/base/ids.ts'
 import { TRANSITIONS, type UpgradeState } from '../../../src/machines/states.ts'
-import { forecastReboot, readFacts } from '../../../src/manager/machines/facts.ts'
+import { forecastNodes } from '../../../src/manager/forecast/index.ts'
+import { readFacts } from '../../../src/manager/machines/facts.ts'
 import { createMaintenanceHandlers } from '../../../src/manager/machines/index.ts'
 import { holdsLevel } from '../../../src/manager/membership/role-plan.ts'
 import type { RaftNode } from '../../../src/manager/raft/contract.ts'
@@ -409,13 +410,19 @@ test('the forecast of a reboot names the services that have no other replica, an
     ],
     volumes: [volume('data@a', { db: [1] })],
   })
-  const found = store.draft((draft) =>
-    forecastReboot(draft, draft.get('node', 'a')!, { samples: new Map(), nowMs: 1e6, random: systemRandom }),
+  const found = store.draft(
+    (draft) =>
+      forecastNodes(
+        draft,
+        [draft.get('node', 'a')!],
+        { event: 'reboot' },
+        { samples: new Map(), nowMs: 1e6, random: systemRandom },
+      ).pauses,
   )
   assert.deepEqual(
-    found.map(({ serviceName, effect }) => `${serviceName} ${effect.replace(/ on [bc]$/, '')}`),
+    found.map(({ name, effect }) => `${name} ${effect.replace(/ on [bc]/, '')}`),
     [
-      'alone is down while it restarts',
+      'alone is down while it restarts: it has one ready replica, and its order is stop-first',
       'db is down until the node is back: its data is there',
       'pinned is down until the node is back: no other node can run it',
     ],
@@ -429,8 +436,14 @@ test('the forecast says that a task does not return to a paused node', async () 
     tasks: [task(db, 1, { nodeId: 'a', volumeIds: ['data@a'] })],
     volumes: [volume('data@a', { db: [1] })],
   })
-  const [found] = store.draft((draft) =>
-    forecastReboot(draft, draft.get('node', 'a')!, { samples: new Map(), nowMs: 1e6, random: systemRandom }),
+  const [found] = store.draft(
+    (draft) =>
+      forecastNodes(
+        draft,
+        [draft.get('node', 'a')!],
+        { event: 'reboot' },
+        { samples: new Map(), nowMs: 1e6, random: systemRandom },
+      ).pauses,
   )
   assert.match(found?.effect ?? '', /until you activate the node/)
 })

@@ -4,11 +4,12 @@ import type { TaskUsage } from '../../../../src/shared/api-types/metrics.ts'
 import type { Task } from '../../../../src/shared/api-types/swarm.ts'
 import type { SwarmVolume } from '../../../../src/shared/api-types/volumes.ts'
 import { href } from '../../app/router.ts'
-import { useServices, useTasks, useVolumes } from '../../data/cluster.ts'
+import { useServices, useStatus, useTasks, useVolumes } from '../../data/cluster.ts'
 import { useLive } from '../../data/live.ts'
 import {
   Ago,
   compareNames,
+  DrainWaits,
   Empty,
   formatBytes,
   formatCores,
@@ -151,6 +152,7 @@ export function DrainProgress({ node }: { readonly node: Node }) {
   const forecast = useForecast(node, 'drain').data
   const dependents = useLive('GET /nodes/{id}/dependents', { params: { id: node.ID }, everyMs: 30_000 }).data
   const services = useServices().data ?? []
+  const drain = useStatus().data?.Drains?.find(({ NodeID }) => NodeID === node.ID)
   if (!tasks || !volumes || !forecast || !dependents) return null
   const left = listLiving(tasks, node).length
   const leaving = volumes.filter(({ MustMove, Unmovable, Operation }) => Operation !== null || (MustMove && !Unmovable))
@@ -172,6 +174,7 @@ export function DrainProgress({ node }: { readonly node: Node }) {
               : `Do not switch it off yet: ${formatCount(left, 'task')} and ${formatCount(leaving.length, 'volume')} are still leaving.`}
           </strong>
         </p>
+        {!isDone && <DrainWaits drain={drain} />}
         {dependents.map(({ Kind, Text }) => (
           <p key={Kind}>{formatSentence(Text)}</p>
         ))}

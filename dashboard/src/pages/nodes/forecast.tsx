@@ -85,6 +85,24 @@ export function MajorityWarning() {
   )
 }
 
+function PauseWarning({ pauses }: { readonly pauses: NodeForecast['Pauses'] }) {
+  if (pauses === undefined)
+    return <Notice tone="warning">Services may pause. To see which ones, upgrade the managers.</Notice>
+  if (pauses.length === 0) return null
+  return (
+    <Notice tone="warning">
+      <p>
+        <strong>{formatCount(pauses.length, 'service')} would pause.</strong>
+      </p>
+      {pauses.map(({ Service, Effect }) => (
+        <p key={Service}>
+          {Service} {Effect}.
+        </p>
+      ))}
+    </Notice>
+  )
+}
+
 export function ForecastView({ forecast, event }: { readonly forecast: NodeForecast; readonly event: NodeEvent }) {
   const { Tasks, Volumes, KeepsMajority } = forecast
   const has = (outcome: VolumeForecast['Outcome']): boolean => Volumes.some(({ Outcome }) => Outcome === outcome)
@@ -95,9 +113,11 @@ export function ForecastView({ forecast, event }: { readonly forecast: NodeForec
         <p>
           <strong>{summarize(forecast, event)}</strong>
         </p>
+        {forecast.Pauses?.length === 0 && <p>No service would pause.</p>}
         {has('moves') && <p>A task keeps running while its volume is copied, and pauses for the last changes.</p>}
         {has('fails-over') && <p>A failover can lose the newest changes of a volume.</p>}
       </Notice>
+      <PauseWarning pauses={forecast.Pauses} />
       {!KeepsMajority && <MajorityWarning />}
       {tasks.length > 0 && (
         <Table label={`Tasks after a ${event}`} columns={TASK_COLUMNS} rows={tasks} rowKey={({ Name }) => Name} />

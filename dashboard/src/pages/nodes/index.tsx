@@ -8,6 +8,7 @@ import { useMay } from '../../data/user.ts'
 import {
   compareNames,
   describeNode,
+  Drains,
   Empty,
   formatBytes,
   formatCount,
@@ -71,6 +72,7 @@ function NodeList() {
   return (
     <Page title="Nodes" summary={nodes.data && summarize(nodes.data)} actions={add}>
       <Maintenance status={status} />
+      <Drains status={status} />
       <Problems problems={status?.Problems.filter(({ Subject }) => Subject.Type === 'node') ?? []} />
       {LargestNode && <p>{formatNodeLoss(LargestNode, formatBytes)}</p>}
       <Loaded live={nodes}>

@@ -9,6 +9,7 @@ import { useStore } from '../../data/store.ts'
 import {
   describeNode,
   describeService,
+  Drains,
   formatCount,
   formatList,
   Loaded,
@@ -61,6 +62,7 @@ export function Overview() {
     <Page title={useHeadline()} summary={nodes.data && services && formatSummary(nodes.data, services, problems)}>
       {status.error && <Loaded live={status}>{() => null}</Loaded>}
       <Maintenance status={status.data} />
+      <Drains status={status.data} />
       <Problems problems={problems} />
       <NewerImages status={status.data} />
       {services && <Applications services={services} problems={problems} />}

@@ -1,6 +1,6 @@
 /** Routes that forecast the effect of a change. */
 import * as z from 'zod/mini'
-import { FLAG, INTEGER, TEXT, type Infer, type RouteTable } from './declaration.ts'
+import { FLAG, INTEGER, TEXT, TEXTS, type Infer, type RouteTable } from './declaration.ts'
 
 /** `drain`: the node's availability becomes `drain`. `failure`: the node goes down without warning. */
 export const NodeEvent = z.enum(['drain', 'failure'])
@@ -32,14 +32,24 @@ export const VolumeForecast = z.object({
 })
 export type VolumeForecast = Infer<typeof VolumeForecast>
 
+/** A service that would have no ready task for a while. */
+export const PauseForecast = z.object({
+  Service: TEXT,
+  /** Follows the service's name in a sentence: how long it is down, and why. */
+  Effect: TEXT,
+})
+export type PauseForecast = Infer<typeof PauseForecast>
+
 /** It holds as long as nothing else changes. */
 export const NodeForecast = z.object({
-  /** False if the other managers have no majority without this node. After a failure, nothing is replaced then. */
+  /** False if the other managers have no majority without these nodes. After a failure, nothing is replaced then. */
   KeepsMajority: FLAG,
-  /** The tasks that are meant to run on the node. */
+  /** The tasks that are meant to run on the nodes. */
   Tasks: z.array(TaskForecast),
-  /** The volumes that the node owns. */
+  /** The volumes that the nodes own. With several nodes, their names have the form `NAME@NODE`. */
   Volumes: z.array(VolumeForecast),
+  /** Absent if a manager of 0.5.0 has made the forecast. */
+  Pauses: z.optional(z.array(PauseForecast)),
 })
 export type NodeForecast = Infer<typeof NodeForecast>
 
@@ -55,5 +65,13 @@ export const FORECAST_ROUTES = {
   /** Lists what depends on a node besides its tasks and volumes. */
   'GET /nodes/{id}/dependents': { role: 'admin', reply: z.array(NodeDependent) },
   /** Says what a drain or a failure of a node would do, and changes nothing. */
-  'GET /nodes/{id}/forecast': { role: 'admin', query: z.object({ event: NodeEvent }), reply: NodeForecast },
+  'GET /nodes/{id}/forecast': {
+    role: 'admin',
+    query: z.object({
+      event: NodeEvent,
+      /** Other nodes that are drained, or fail, at the same time. */
+      with: z.optional(TEXTS),
+    }),
+    reply: NodeForecast,
+  },
 } satisfies RouteTable

@@ -111,6 +111,16 @@ export const NewerImages = z.object({
 })
 export type NewerImages = Infer<typeof NewerImages>
 
+/** A drained node that is not empty yet. */
+export const NodeDrain = z.object({
+  NodeID: TEXT,
+  /** Its hostname. */
+  Node: TEXT,
+  /** Each continues "the drain waits for", such as `volume shop_db to move to worker-1`. */
+  WaitsFor: TEXTS,
+})
+export type NodeDrain = Infer<typeof NodeDrain>
+
 /** A viewer or deployer gets the problems of nodes and of its own stacks. */
 export const ClusterStatus = z.object({
   /** Critical ones first. */
@@ -121,6 +131,8 @@ export const ClusterStatus = z.object({
   Services: INTEGER,
   /** A sentence about the upgrade or reboot that is under way. Only for admins. */
   Maintenance: z.optional(TEXT),
+  /** The drains that are under way. They are no problems, and cause no alerts. Only for admins. */
+  Drains: z.optional(z.array(NodeDrain)),
   /** Sentences about a due reboot and an old build, which are no problems. Only for admins. */
   Reminder: z.optional(TEXT),
   /** The services that users have stopped, which are no problems either. */

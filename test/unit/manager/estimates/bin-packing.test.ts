@@ -12,7 +12,7 @@ import {
   UpdateOrder,
   UpdateState,
 } from '../../../../proto/gen/objects.ts'
-import { computeCapacity, forecastNode } from '../../../../src/manager/forecast/index.ts'
+import { computeCapacity, forecastNodes } from '../../../../src/manager/forecast/index.ts'
 import { findEstimate } from '../../../../src/manager/placement/index.ts'
 import { OverlapBudget } from '../../../../src/manager/task-rules/overlap-budget.ts'
 import { seededRandom } from '../../../../src/shared/base/random.ts'
@@ -196,7 +196,7 @@ test('after the loss of a node in a full cluster, its tasks wait for room, and n
   for (const name of names) await deploy(cluster, { [name]: 350 }, { task: { restart: { maxAttempts: 2 } } })
   const context = { samples: cluster.usage.samples(), nowMs: cluster.clock.wallMs(), random: seededRandom(9) }
   const { tasks } = cluster.store.draft((draft) =>
-    forecastNode(draft, draft.get('node', 'n3')!, { fails: true, keepsMajority: true }, context),
+    forecastNodes(draft, [draft.get('node', 'n3')!], { event: 'failure' }, context),
   )
   assert.deepEqual(
     tasks.map(({ reason }) => /^it needs about .* of memory/.test(reason)),

@@ -52,7 +52,11 @@ interface Scene {
   readonly laterMs?: number
 }
 
-type TaskSketch = DeepPartial<Task> & { readonly state: TaskState; readonly error?: string }
+type TaskSketch = DeepPartial<Task> & {
+  readonly state: TaskState
+  readonly error?: string
+  readonly cause?: { readonly code: string }
+}
 
 const DOWN = { status: { state: NodeState.DOWN } }
 const running: TaskSketch = { state: TaskState.RUNNING }
@@ -95,10 +99,10 @@ async function findProblems(scene: Scene): Promise<readonly Problem[]> {
     for (const each of scene.volumes ?? [])
       view.create('volume', Volume.fromPartial({ id: 'v', name: 'data', nodeId: 'w1', hostname: 'w1', ...each }))
   })
-  for (const [index, { state, error = '', ...fields }] of tasks.entries()) {
+  for (const [index, { state, error = '', cause, ...fields }] of tasks.entries()) {
     clock.advance(5_000)
     const desiredState = state > TaskState.RUNNING ? TaskState.SHUTDOWN : TaskState.RUNNING
-    const status = { state, error, message: 'preparing', appliedAtMs: store.clock.wallMs() + 1_000 }
+    const status = { state, error, cause, message: 'preparing', appliedAtMs: store.clock.wallMs() + 1_000 }
     const task = { id: `t${index}`, serviceId: 'web', slot: 1, nodeId: 'w1', desiredState, status, ...fields }
     await store.update((view) => view.create('task', Task.fromPartial(task)))
   }
@@ -532,4 +536,29 @@ test('a node that cannot contain stacks is a problem only while it has a task th
   assert.deepEqual(await listKinds(unable, { ownIds: false }), [])
   assert.deepEqual(await listKinds({}, { ownIds: true }), [])
   assert.deepEqual(await listKinds(unable, { ownIds: true }), ['not-contained'])
+})
+
+test('a move does not bring back a crash loop that has ended', async () => {
+  const moved = { state: TaskState.SHUTDOWN }
+  assert.deepEqual(await findProblems({ tasks: [failed, failed, failed, moved, moved, moved, starting] }), [])
+  const [problem] = await findProblems({ tasks: [failed, failed, moved, moved, moved, failed, starting] })
+  assert.equal(problem?.kind, 'crash-loop')
+})
+
+test('tasks that have ended with their node are no crash loop', async () => {
+  const rebooted = { ...failed, cause: { code: 'node-down' } }
+  assert.deepEqual(await findProblems({ tasks: [rebooted, rebooted, rebooted, running] }), [])
+})
+
+test('status names a service whose replicas are all in one zone, although another zone has room', async () => {
+  const inZone = (zone: string) => ({ spec: { annotations: { labels: { zone } } } })
+  const nodes = { m1: inZone('a'), m2: inZone('a'), m3: inZone('b'), w1: inZone('b') }
+  const placement = { preferences: [{ spreadDescriptor: 'node.labels.zone' }] }
+  const services = [service('web', { spec: { task: { placement } } }, 2)]
+  const listKinds = async (nodeId: string) => {
+    const problems = await findProblems({ nodes, services, tasks: [running, { ...running, slot: 2, nodeId }] })
+    return problems.map(({ kind }) => kind)
+  }
+  assert.deepEqual(await listKinds('m3'), ['not-spread'])
+  assert.deepEqual(await listKinds('m1'), [])
 })
