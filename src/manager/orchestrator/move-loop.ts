@@ -59,6 +59,8 @@ export class MoveLoop extends RoundLoop {
   readonly #rebalanced = new Set<string>()
   /** The ids of the tasks with `isMoveCandidate`. */
   readonly #candidates = new Set<string>()
+  /** When this manager became the leader, on the monotonic clock. */
+  #electedAtMs = 0
 
   constructor(components: MoveComponents) {
     super(components, { name: 'moves' })
@@ -66,7 +68,8 @@ export class MoveLoop extends RoundLoop {
   }
 
   protected follow(): readonly Cleanup[] {
-    const { store, usage } = this.#components
+    const { store, usage, clock } = this.#components
+    this.#electedAtMs = clock.monotonicMs()
     for (const each of [this.#shortSinceMs, this.#replacements, this.#rebalanced, this.#candidates]) each.clear()
     store.view((view) => {
       for (const task of view.list('task')) this.#trackTask(task, true)
@@ -210,7 +213,9 @@ export class MoveLoop extends RoundLoop {
     }
     const isSteady = ({ id }: Node): boolean =>
       clock.monotonicMs() - (this.#returnedAtMs.get(id) ?? -Infinity) >= STEADY_MS
-    const meetsPreferences = (view.cluster()?.featureLevel ?? 0) >= DECLARED_SPREAD_LEVEL
+    // A new leader does not know which nodes have just returned, so it waits before it moves anything unasked.
+    const knowsNodes = clock.monotonicMs() - this.#electedAtMs >= STEADY_MS
+    const meetsPreferences = knowsNodes && (view.cluster()?.featureLevel ?? 0) >= DECLARED_SPREAD_LEVEL
     for (const id of this.#rebalanced) {
       const service = view.get('service', id)
       if (service && (meetsPreferences || service.spec?.rebalance === true))

@@ -119,6 +119,15 @@ for (const cause of ['memory', 'rebalance'] as const) {
     })
 }
 
+test('the old task stays if its replacement in an optional move never starts', async () => {
+  const { cluster, ids } = await start('rebalance', SERVING)
+  cluster.busyNodes.add('n2')
+  await cluster.addNode(1_000 * MIB)
+  await cluster.clock.run(25 * MINUTE_MS)
+  assert.ok(cluster.moves.length > 0)
+  assert.deepEqual([...cluster.nodes.get('n1')!.containers.keys()].sort(), ids.toSorted())
+})
+
 test('a drain moves tasks that have written files', async () => {
   const { cluster, ids } = await start('rebalance')
   for (const id of ids) cluster.withFiles.add(id)
@@ -194,6 +203,16 @@ test('a zone that keeps failing gets no replicas back', async () => {
   const cluster = await startInZones()
   for (let round = 0; round < 5; round += 1) await cutOffWest(cluster, 2 * MINUTE_MS)
   assert.deepEqual(cluster.moves, [])
+})
+
+test('a new leader does not take a zone that has just returned for stable', async () => {
+  const cluster = await startInZones()
+  await cutOffWest(cluster, 5_000)
+  await cluster.elect()
+  await cluster.clock.run(2 * MINUTE_MS)
+  assert.equal(countInWest(cluster), 0)
+  await cluster.clock.run(2 * MINUTE_MS)
+  assert.equal(countInWest(cluster), 1)
 })
 
 for (const [when, spec, settings] of [
