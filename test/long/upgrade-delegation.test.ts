@@ -48,27 +48,41 @@ before(async () => {
     `PATH=${previous}/bin:$PATH
     essaim api enable; ${deploy('site')}; ${deploy('blog')}
     essaim exec site_app.1 sh -c 'echo welcome >/pages/index.html'
+    essaim stack grant blog --domain example.org --port 9000 --volume site_pages
     essaim user add ana --role deployer --stack blog
     docker context import ana ana.dockercontext`,
   )
-  await m1.killDaemon('SIGTERM')
-  m1.product = PRODUCT
-  await m1.startDaemon()
 })
 after(async () => {
   users[Symbol.dispose]()
   await cluster[Symbol.asyncDispose]()
 })
 
-test('the status asks admins about each wide grant, until it is granted again or narrowed', async () => {
+test('before the upgrade, the new client names the service whose replicas other stacks will no longer resolve', async () => {
+  const upgrade = 'essaim swarm upgrade --package missing.deb'
+  await users.run('ana', 'essaim service update --env-add V=1 blog_app')
+  assert.doesNotMatch(await errorOf('local', upgrade), /no longer resolve/)
+  await users.run('local', 'essaim service create --name guest --network blog_default --replicas 0 demo:1')
+  assert.match(
+    await errorOf('local', upgrade),
+    /blog_app: other stacks will no longer resolve blog-app-N; use blog_app/,
+  )
+})
+
+test('the status asks admins about the image that the previous build has granted, until they decide', async () => {
+  const m1 = cluster.host('m1')
+  await m1.killDaemon('SIGTERM')
+  m1.product = PRODUCT
+  await m1.startDaemon()
   await eventually('the review to begin', async () => (await listReviews()).length > 0)
-  assert.deepEqual(await listReviews(), ['blog --domain example.org', 'blog --port 9000', 'blog --volume site_pages'])
+  assert.deepEqual(await listReviews(), ['blog --image demo'])
   assert.deepEqual(await listReviews('ana'), [])
-  await users.run('local', findExample('essaim stack grant blog'))
+  await users.run('local', 'essaim stack revoke blog --image demo')
   assert.deepEqual(await listReviews(), [])
 })
 
 test('with the narrow grants, a deployer reads the volume, but neither writes to it nor opens the port', async () => {
+  await users.run('local', findExample('essaim stack grant blog'))
   writeStack('blog', '/blog', { volumes: ['pages:/pages:ro'], ports: ['127.0.0.1:9000:80'], environment: { V: '2' } })
   await users.run('ana', deploy('blog'))
   assert.equal(await users.run('ana', 'docker exec blog_app.1 cat /pages/index.html'), 'welcome')
