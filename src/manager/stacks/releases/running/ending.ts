@@ -384,7 +384,7 @@ export function finish(run: Run): void {
     return
   }
   const hasFailed = release.state === ReleaseState.REVERTING
-  if (!hasFailed && (convertUnchangedService(run) || markOneVerified(run))) return
+  if (!hasFailed && (convertUnchangedService(run) || markOneVerified(run) || holdOneBack(run))) return
   // Cleaning up the copies needs its own transaction.
   if (hasFailed && endCopies(run)) return
   if (hasFailed) noteDataRollback(run)

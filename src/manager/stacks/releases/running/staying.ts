@@ -108,15 +108,25 @@ export function holdOneBack(run: Run): boolean {
   const { view, release } = run
   // A rollback with data that fails leaves code and data that match.
   if (!tracksUnverified(view) || !release.steps.some(hasChanged) || release.restored.length > 0) return false
-  for (const { name } of release.steps.filter((step) => step.kind === StepKind.UPDATE && !hasChanged(step))) {
-    const { spec, wasStopped } = run.entryOf(name)
-    const service = run.serviceOf(name)
+  for (const entry of run.content.services) {
+    const service = run.serviceOf(entry.name)
     if (service?.stop === undefined || service.stop.missedRelease === release.number) continue
-    if (wasStopped !== true || isSameVersion(spec, service.spec)) continue
+    if (!isLeftBehind(run, entry, service)) continue
     view.update('service', { ...service, stop: { ...service.stop, missedRelease: release.number } })
     return true
   }
   return false
+}
+
+function isLeftBehind(run: Run, { name, spec, wasStopped }: ReleaseService, service: Service): boolean {
+  const step = run.changeOf(name)
+  if (step !== undefined)
+    return (
+      step.kind === StepKind.UPDATE && !hasChanged(step) && wasStopped === true && !isSameVersion(spec, service.spec)
+    )
+  // A partial release does not know the new version of this service. After `down`, Compose has no container to start.
+  const written = run.release.steps.filter(hasChanged).map((each) => run.entryOf(each.name))
+  return service.stop?.isDown === true && written.some((other) => !isSameVersion(other.spec, other.before))
 }
 
 /** Removes the mark of one service. Returns false if none is left. Call it when the release has succeeded. */

@@ -126,3 +126,16 @@ test('start and restart refuse a service that a failed release has not reached, 
   await scene.run(30_000)
   assert.deepEqual(scene.listRunning(), OLD)
 })
+
+test('after down, start is refused only once a command has run new code', async () => {
+  const scene = await withShop()
+  const migrateWith = async (image: string): Promise<void> => {
+    await down(scene)
+    await scene.deploy({ ...toRunRequest(shop(image), 'migrate', 'db'), confirmed: [START_STOPPED] })
+  }
+  await migrateWith('app:1')
+  await scene.ask(ControlService.startStack, WHOLE_STACK)
+  await migrateWith('app:2')
+  await assert.rejects(scene.ask(ControlService.startStack, WHOLE_STACK), { code: 'missed-release' })
+  assert.equal((await scene.deploy(toUp(shop('app:2')))).State, 'complete')
+})
