@@ -84,11 +84,10 @@ export const OTHER_JSON: readonly string[] = [
   'daemon/{events/history-part,users/passkeys}.ts',
   'data/replication/group-sender.ts',
   'manager/{ca/tickets,rpc/*,stacks/releases/planning/variables/plan}.ts',
-  'shared/{api-types/*,peer/frames}.ts',
+  'shared/{api-types/*,base/limited-json,peer/frames}.ts',
   'stacks/git/follower.ts',
 
   // Messages of helper processes.
-  'monitoring/history/logs/jobs.ts',
   'runtime/copy-jobs/messages.ts',
   'stacks/git/reader.ts',
 

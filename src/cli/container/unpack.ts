@@ -15,7 +15,7 @@ import { TarParser, type TarEvent, type TarHeader } from '../../shared/tar/parse
 import { quotePath } from '../../shared/tar/rewriter.ts'
 import { preparePathBelow } from '../local-paths.ts'
 
-export interface UnpackOptions {
+interface UnpackOptions {
   /** The user's argument. If it is a link to a directory, that directory is meant. */
   readonly target: string
   /** Returns the path of the first entry: the target, or an entry in it. */

@@ -13,7 +13,7 @@ import {
   encodeTransaction,
   expectGeneration,
   WHOLE_BATCH,
-  type Encoding,
+  type EncodingOptions,
   type Transaction,
 } from './transaction.ts'
 
@@ -35,13 +35,13 @@ const SHOWN_TEXT = 2_000
 /** Encoded transactions. The same changes are sent to many namespaces as one object and are encoded only once. */
 const encoded = new WeakMap<readonly TableChange[], Transaction>()
 
-export interface TransactionOptions extends Encoding {
+export interface TransactionOptions extends EncodingOptions {
   readonly generation?: number
   /** Chooses the backend that gets the first connection of each written rule. Any whole number; 0 by default. */
   readonly firstTurn?: number
 }
 
-function toTransaction(changes: readonly TableChange[], encoding: Encoding): Transaction {
+function toTransaction(changes: readonly TableChange[], encoding: EncodingOptions): Transaction {
   // Only the host's tables are owned. No other namespace gets their changes, so caching would not help.
   if (encoding.owned === true) return encodeTransaction(changes, encoding)
   // The cache may have the batch that this kernel has just refused.

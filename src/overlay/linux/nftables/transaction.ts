@@ -105,7 +105,7 @@ export interface Transaction {
   readonly turns: readonly (readonly number[])[]
 }
 
-export interface Encoding {
+export interface EncodingOptions {
   /** Only this socket may change the created tables. */
   readonly owned?: boolean
   /** The kernel has no counters for round robin, so the rules choose their backends at random. */
@@ -198,7 +198,7 @@ const formatText = (place: SourceCommand | undefined): string =>
   place === undefined ? '' : commandText(place.name, place.command)
 
 /** Encodes changes as a batch that the kernel accepts at any generation of the rules. */
-export function encodeTransaction(changes: readonly TableChange[], encoding: Encoding = {}): Transaction {
+export function encodeTransaction(changes: readonly TableChange[], encoding: EncodingOptions = {}): Transaction {
   const batch = new Batch()
   for (const change of changes)
     for (const command of change.commands) new CommandEncoder(batch, change, command, encoding).encode()
@@ -229,9 +229,9 @@ class CommandEncoder {
   readonly #batch: Batch
   readonly #change: TableChange
   readonly #command: RuleCommand
-  readonly #encoding: Encoding
+  readonly #encoding: EncodingOptions
 
-  constructor(batch: Batch, change: TableChange, command: RuleCommand, encoding: Encoding) {
+  constructor(batch: Batch, change: TableChange, command: RuleCommand, encoding: EncodingOptions) {
     this.#batch = batch
     this.#change = change
     this.#command = command
