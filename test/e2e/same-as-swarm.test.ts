@@ -219,6 +219,20 @@ test(`a generated update replaces the same tasks, and their containers see the s
   assertIntended(differences)
 })
 
+test('updates with and without changes leave the same previous spec, which Shepherd reads', async () => {
+  const [theirs, ours] = await onBoth(async (socket) => {
+    await call(socket, 'POST', '/services/create?resolveImage=0', { ...BASES.services, Name: 'watched' })
+    const labels = '{{.Spec.Labels}} after {{.PreviousSpec.Labels}}'
+    const seen: string[] = []
+    for (const change of ['--label-add=v=1', '--label-add=v=2', '--label-add=v=2', '--rollback']) {
+      await docker(socket, 'service', 'update', '--detach', change, 'watched')
+      seen.push(await docker(socket, 'service', 'inspect', '--format', labels, 'watched'))
+    }
+    return seen
+  })
+  assert.deepEqual(ours, theirs)
+})
+
 test(`generated templates are refused as by dockerd, or give the same text (seed ${SEED})`, async () => {
   const differences: string[] = []
   const create = (socket: string, Env: readonly string[], Replicas: number) => {

@@ -321,9 +321,9 @@ function withNewSpec(view: ReadView, service: Service, request: ServiceUpdate, n
       hint: CREATE_AGAIN,
     })
   }
-  // Deploying an unchanged stack again must not replace the spec to which a rollback returns.
   const isSame = isSameService(spec, service.spec)
-  const previous = isSame ? {} : { previousSpec: service.spec, previousSpecVersion: service.specVersion }
+  const keepsPrevious = isSame && needsPreviousSpec(service, request)
+  const previous = keepsPrevious ? {} : { previousSpec: service.spec, previousSpecVersion: service.specVersion }
   return {
     ...service,
     ...previous,
@@ -331,6 +331,17 @@ function withNewSpec(view: ReadView, service: Service, request: ServiceUpdate, n
     specVersion: nextSpecVersion(service, view.index),
     updateStatus: request.toVersion === undefined || isSame ? undefined : toRollbackStatus(service, nowMs),
   }
+}
+
+/**
+ * Returns whether an update without changes must keep the previous spec. A client's update normally replaces it, as in
+ * Swarm: Shepherd compares the two specs to learn whether its update has changed the image.
+ */
+function needsPreviousSpec({ previousSpec, updateStatus }: Service, request: ServiceUpdate): boolean {
+  if (request.isPlanned === true || request.toVersion !== undefined) return true
+  // Otherwise an update that fails would roll back to itself.
+  const isUnfinished = updateStatus?.state === UpdateState.UPDATING || updateStatus?.state === UpdateState.PAUSED
+  return isUnfinished && previousSpec !== undefined
 }
 
 /** A job starts again immediately, so it has no update whose progress could be reported. */

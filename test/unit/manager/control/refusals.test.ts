@@ -1,9 +1,16 @@
 /** The control API's refusals with their messages and fields, and the data that it hides. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { NetworkSpec, SecretSpec, type ContainerSpec, type Service } from '../../../../proto/gen/objects.ts'
+import {
+  NetworkSpec,
+  SecretSpec,
+  UpdateState,
+  type ContainerSpec,
+  type Service,
+} from '../../../../proto/gen/objects.ts'
 import type { WatchEvent } from '../../../../proto/gen/control.ts'
 import { EssaimError } from '../../../../src/shared/base/errors.ts'
+import { containerOf } from '../../../../src/manager/service-state.ts'
 import { makeNode } from '../scheduler/builders.ts'
 import { call, serviceSpec, startCluster, type TestCluster } from './cluster.ts'
 
@@ -219,7 +226,12 @@ async function update(
   cluster: TestCluster,
   name: string,
   changes: Changes,
-  more: { readonly version?: number; readonly rollback?: boolean; readonly from?: string } = {},
+  more: {
+    readonly version?: number
+    readonly rollback?: boolean
+    readonly toVersion?: number
+    readonly from?: string
+  } = {},
 ): Promise<Service> {
   const version = more.version ?? (await cluster.control.getService({ reference: name }, call)).meta?.version ?? 0
   await cluster.control.updateService(
@@ -228,6 +240,7 @@ async function update(
       version,
       spec: serviceSpec(name, changes),
       rollback: more.rollback ?? false,
+      toVersion: more.toVersion,
       registryAuthFrom: more.from ?? '',
     },
     call,
@@ -296,20 +309,35 @@ test('rollback swaps the two specs, and their versions', async () => {
   await cluster.stop()
 })
 
-test('an update without changes keeps the previous spec', async () => {
+test('an update without changes replaces the previous spec, and the history keeps the earlier one', async () => {
+  const cluster = await started()
+  await create(cluster, 'web', withContainer({ image: 'one' }))
+  const previousImages: (string | undefined)[] = []
+  for (const image of ['one', 'two', 'two']) {
+    const { previousSpec } = await update(cluster, 'web', withContainer({ image }))
+    previousImages.push(containerOf(previousSpec)?.image)
+  }
+  assert.deepEqual(previousImages, ['one', 'one', 'two'])
+  const restored = await update(cluster, 'web', {}, { toVersion: 1 })
+  assert.equal(containerOf(restored.spec)?.image, 'one')
+  await cluster.stop()
+})
+
+test('repeating an unfinished update keeps the previous spec', async () => {
   const cluster = await started()
   const withPorts = (...ports: readonly number[]): Changes => ({
     ...withContainer({ image: 'two' }),
     endpoint: { ports: ports.map((published) => port(published)) },
   })
-  await create(cluster, 'web', withContainer({ image: 'one' }))
+  const { id } = await create(cluster, 'web', withContainer({ image: 'one' }))
   await update(cluster, 'web', withPorts(81, 82))
-  // Clients send sets in random order.
-  const again = await update(cluster, 'web', withPorts(82, 81))
-  assert.equal(
-    again.previousSpec?.task?.runtime?.$case === 'container' && again.previousSpec.task.runtime.value.image,
-    'one',
-  )
+  for (const state of [UpdateState.UPDATING, UpdateState.PAUSED]) {
+    const updateStatus = { state, startedAtMs: 0, completedAtMs: 0, message: '' }
+    await cluster.store.update((view) => view.update('service', { ...view.get('service', id)!, updateStatus }))
+    // Clients send sets in random order.
+    const again = await update(cluster, 'web', withPorts(82, 81))
+    assert.equal(containerOf(again.previousSpec)?.image, 'one')
+  }
   await cluster.stop()
 })
 
