@@ -39,6 +39,8 @@ export function bundleDirectory(context: EngineContext, id: string): string {
   return join(context.options.execRoot, 'containers', id)
 }
 
+export const volumesDirectory = ({ options }: EngineContext): string => join(options.dataRoot, 'volumes')
+
 export function logPath(context: EngineContext, id: string): string {
   return join(context.records.directory(id), 'container.log')
 }

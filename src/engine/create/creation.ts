@@ -5,6 +5,7 @@ import { untilDiskResponds } from '../../shared/base/disk-gate.ts'
 import { EssaimError, invalidArgument, messageOf, notFound } from '../../shared/base/errors.ts'
 import { newLocalId, systemRandom } from '../../shared/base/ids.ts'
 import type { ContainerCreateRequest } from '../../shared/api-types/containers.ts'
+import { warnOfDockerFiles } from '../../shared/volumes/docker-root.ts'
 import { generateName, signalNumber } from '../../runtime/container/index.ts'
 import { planLog } from '../../runtime/log/index.ts'
 import {
@@ -18,14 +19,15 @@ import type { ResolvedImage } from '../../runtime/image/contract.ts'
 import { isImageId, parseReference } from '../../runtime/image/reference.ts'
 import { DEFAULT_LOG_DRIVER, DEFAULT_SHM_BYTES } from '../components.ts'
 import { Container } from '../container.ts'
-import { nowNs, type EngineContext } from '../context.ts'
+import { nowNs, volumesDirectory, type EngineContext } from '../context.ts'
 import type { CreateOptions } from '../contract.ts'
 import { completeRequest, type CompleteRequest } from './create-request.ts'
 import { deviceNumbers, deviceRequestsOf, grantedDevices } from '../lifecycle/devices.ts'
 import type { ContainerIndex } from '../container-index.ts'
 import { prepareImages, withImageIds } from '../files/image-mounts.ts'
 import { checkLinks } from '../network/links.ts'
-import { asReadOnly, mountRequests, type MountRequest } from './mount-requests.ts'
+import { getsEssaimVolumes } from './docker-volumes.ts'
+import { asReadOnly, listBindSources, mountRequests, type MountRequest } from './mount-requests.ts'
 import { checkEndpoint, checkNotIngress, endpointsByName, requireNetwork } from '../network/networks.ts'
 import { checkHostAddresses, exposedPorts, portBindings } from '../network/ports.ts'
 import type { ContainerRecord, MountRecord } from '../record.ts'
@@ -187,6 +189,7 @@ function check(context: EngineContext, complete: CompleteRequest, options: Creat
   return [
     ...ulimits.warnings,
     ...limits.warnings,
+    ...listBindSources(hostConfig).flatMap(warnOfDockerFiles),
     ...(published ? ['Published ports are discarded when using host network mode'] : []),
   ]
 }
@@ -229,9 +232,7 @@ async function build(
   let mounts: readonly MountRecord[] = []
   await mkdir(records.directory(id), { recursive: true, mode: 0o700 })
   try {
-    const dataRoot = options.temporary === true ? undefined : services.dataRoot
-    const config = options.temporary === true ? { ...complete.config, Volumes: null } : complete.config
-    const requests = mountRequests(config, complete.hostConfig, inherited, dataRoot)
+    const requests = await planMounts(context, complete, inherited, options)
     checkVolumeCount(requests, options.task?.maxVolumes)
     mounts = await adoptVolumes(services, id, requests)
     mounts = withImageIds(services, mounts)
@@ -294,6 +295,18 @@ async function build(
     if (error instanceof EssaimError) throw error
     throw invalidArgument('create-failed', messageOf(error), { cause: error })
   }
+}
+
+async function planMounts(
+  context: EngineContext,
+  { config, hostConfig }: CompleteRequest,
+  inherited: readonly MountRecord[],
+  { temporary }: CreateOptions,
+): Promise<readonly MountRequest[]> {
+  if (temporary === true) return mountRequests({ ...config, Volumes: null }, hostConfig, inherited)
+  const { dataRoot, clock } = context.options
+  const getsVolumes = await getsEssaimVolumes(listBindSources(hostConfig), clock)
+  return mountRequests(config, hostConfig, inherited, dataRoot, getsVolumes ? volumesDirectory(context) : undefined)
 }
 
 /** The managers have counted the named volumes, but cannot see those that the image declares. */

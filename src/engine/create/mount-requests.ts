@@ -2,6 +2,7 @@
 import { splitCleanPath } from '../../shared/base/clean-path.ts'
 import { invalidArgument, notImplemented } from '../../shared/base/errors.ts'
 import type { ContainerConfig, HostConfig, Mount } from '../../shared/api-types/containers.ts'
+import { isDockerState, isDockerVolumes } from '../../shared/volumes/docker-root.ts'
 import type { MountRecord } from '../record.ts'
 
 export interface MountRequest extends MountRecord {
@@ -18,6 +19,7 @@ const PROPAGATIONS = ['private', 'rprivate', 'shared', 'rshared', 'slave', 'rsla
  * `--mount` and `--tmpfs`.
  *
  * @param dataRoot the daemon's data root, for `withPropagation`; undefined for mounts that the daemon has chosen itself
+ * @param dockerVolumes the directory that takes the place of /var/lib/docker/volumes
  * @throws invalid-argument `bad-mount`, `duplicate-mount` for an invalid or repeated mount
  */
 export function mountRequests(
@@ -25,12 +27,12 @@ export function mountRequests(
   hostConfig: HostConfig,
   inherited: readonly MountRecord[],
   dataRoot?: string,
+  dockerVolumes?: string,
 ): readonly MountRequest[] {
-  const explicit = [
-    ...(hostConfig.Binds ?? []).map((text) => parseBind(text, hostConfig.VolumeDriver)),
-    ...(hostConfig.Mounts ?? []).map(parseMount),
-    ...Object.entries(hostConfig.Tmpfs ?? {}).map(([target, options]) => tmpfsRequest(target, options)),
-  ]
+  const explicit = parseMounts(hostConfig).map((request) => {
+    const isReplaced = dockerVolumes !== undefined && request.kind === 'bind' && isDockerVolumes(request.source)
+    return isReplaced ? { ...request, source: dockerVolumes } : request
+  })
   const seen = new Set<string>()
   for (const request of explicit) {
     if (seen.has(request.destination))
@@ -55,6 +57,18 @@ export function mountRequests(
   for (const request of explicit) requested.set(request.destination, withPropagation(request, dataRoot))
   return [...requested.values()].sort((left, right) => (left.destination < right.destination ? -1 : 1))
 }
+
+function parseMounts(hostConfig: HostConfig): readonly MountRequest[] {
+  return [
+    ...(hostConfig.Binds ?? []).map((text) => parseBind(text, hostConfig.VolumeDriver)),
+    ...(hostConfig.Mounts ?? []).map(parseMount),
+    ...Object.entries(hostConfig.Tmpfs ?? {}).map(([target, options]) => tmpfsRequest(target, options)),
+  ]
+}
+
+/** @throws invalid-argument `bad-mount` */
+export const listBindSources = (hostConfig: HostConfig): readonly string[] =>
+  parseMounts(hostConfig).flatMap(({ kind, source }) => (kind === 'bind' ? source : []))
 
 /**
  * Sets the propagation of a bind. As in Docker, a bind that contains the data root or lies in it follows the host's
@@ -98,10 +112,12 @@ function overlap(left: string, right: string): boolean {
  * without `CreateMountpoint`, but not for `-v` and `--volumes-from`.
  */
 export function requiresSource({ Mounts }: HostConfig, { destination }: MountRecord): boolean {
-  return (Mounts ?? []).some(
-    ({ Target = '', BindOptions }) => cleanDestination(Target) === destination && !BindOptions?.CreateMountpoint,
-  )
+  return (Mounts ?? []).some((mount) => cleanDestination(mount.Target ?? '') === destination && !createsSource(mount))
 }
+
+/** Stacks such as cAdvisor's take dockerd's directories for granted, and can run with empty ones. */
+const createsSource = ({ Source = '', BindOptions }: Mount): boolean =>
+  BindOptions?.CreateMountpoint === true || isDockerState(Source)
 
 /** Normalises a path: `/a/../b/` becomes `/b`. @throws invalid-argument for relative paths and for `/` */
 export function cleanDestination(path: string): string {
@@ -267,7 +283,7 @@ function parseBindMount(mount: Mount, destination: string, rw: boolean): MountRe
     mode: '',
     rw,
     propagation,
-    createSource: mount.BindOptions?.CreateMountpoint ?? false,
+    createSource: createsSource(mount),
     ...(mount.BindOptions?.NonRecursive ? { nonRecursive: true } : {}),
     ...(mount.BindOptions?.ReadOnlyNonRecursive ? { readOnlyNonRecursive: true } : {}),
   }

@@ -4,7 +4,7 @@ import { isWithin, mayHang, runFileJob } from '../../runtime/file-jobs/index.ts'
 import { hasClass, systemErrorCode } from '../../shared/base/errors.ts'
 import type { Database, DatabaseServer } from '../../shared/service-spec/databases.ts'
 import type { Container } from '../container.ts'
-import type { EngineContext } from '../context.ts'
+import { volumesDirectory, type EngineContext } from '../context.ts'
 import type { ContainerData, FoundDatabase } from '../contract.ts'
 import { findPossibleServer } from '../lifecycle/database-servers.ts'
 import type { MountRecord } from '../record.ts'
@@ -34,10 +34,13 @@ function findMount({ mounts }: Container, path: string): MountRecord | undefined
   return around.toSorted((left, right) => right.destination.length - left.destination.length)[0]
 }
 
-async function listHostDirectories({ options: { clock } }: EngineContext, { mounts }: Container) {
+async function listHostDirectories(context: EngineContext, { mounts }: Container) {
+  const { clock } = context.options
   const directories: string[] = []
   for (const { kind, rw, source } of mounts) {
     if (kind !== 'bind' || !rw || SYSTEM_DIRECTORY.test(source) || mayHang(source)) continue
+    // The volumes belong to other services.
+    if (source === volumesDirectory(context)) continue
     if ((await runFileJob('kindOf', source, { clock, mayHang: false })) === 'directory') directories.push(source)
   }
   return directories

@@ -121,7 +121,8 @@ export function isHourly(view: ReadView, settings: BackupSettings, group: readon
 }
 
 /** Host paths that hold no data of a service, although services mount them writable. */
-export const NO_DATA = /^\/(dev|proc|sys|run|var\/run)(\/|$)|\.sock$|^\/etc\/(localtime|timezone)$/
+export const NO_DATA =
+  /^\/(dev|proc|sys|run|var\/run)(\/|$)|\.sock$|^\/etc\/(localtime|timezone)$|^\/var\/lib\/docker\/volumes\/?$/
 
 /** Returns the writable mounts of the service that no backup covers; undefined if there are none. */
 export function findUncovered(view: ReadView, service: Service): UncoveredData | undefined {

@@ -10,6 +10,7 @@ import { refusalOfAll, type RefusalKind } from '../placement/index.ts'
 import type { ReadView } from '../store/index.ts'
 import { groupOf } from '../volumes/moves.ts'
 import { imagesOfMount } from '../../shared/service-spec/mounts.ts'
+import { isDockerDirectory } from '../../shared/volumes/docker-root.ts'
 
 /** Limits for the data that a node can make the leader keep. */
 const MAX_NEEDS = 1_000
@@ -22,7 +23,7 @@ function listNeeds({ spec }: Task): readonly TaskNeed[] {
   const { image, mounts, registryAuth } = spec.runtime.value
   const ofMounts = mounts.flatMap(({ type, source, bind }) => {
     const mustExist = type === MountType.BIND && bind?.createMountpoint !== true && !source.includes('{{')
-    return mustExist ? TaskNeed.create({ hostPath: source }) : []
+    return mustExist && !isDockerDirectory(source) ? TaskNeed.create({ hostPath: source }) : []
   })
   const mounted = mounts.flatMap(imagesOfMount).map((each) => TaskNeed.create({ image: each }))
   return [TaskNeed.create({ image, registryAuth }), ...mounted, ...ofMounts]

@@ -3,6 +3,7 @@ import { MountType, UpdateOrder, type Mount, type Service, type ServiceSpec } fr
 import { SCRATCH_LABEL } from '../../shared/api-types/slot-volumes.ts'
 import { findServiceDatabase, SHARED_LABEL } from '../../shared/service-spec/databases.ts'
 import { listDroppedSlotVolumes } from '../../shared/service-spec/slot-volumes.ts'
+import { warnOfDockerFiles } from '../../shared/volumes/docker-root.ts'
 import { containerOf } from '../service-state.ts'
 import type { ReadView } from '../store/index.ts'
 import {
@@ -33,7 +34,9 @@ export function listGuarded(view: ReadView, service: Service): readonly Mount[] 
 
 export function volumeWarnings(view: ReadView, service: Service): readonly string[] {
   const guarded = listGuarded(view, service)
+  const binds = containerOf(service.spec)?.mounts.filter(({ type }) => type === MountType.BIND) ?? []
   return [
+    ...binds.flatMap(({ source }) => warnOfDockerFiles(source)),
     ...(hasSeveralTasks(service) ? warnOfReplicas(view, service, guarded) : []),
     ...warnOfNoVolume(service),
     ...warnOfStartFirst(service, guarded),

@@ -1,4 +1,5 @@
 /** Recognises the host directories that tie a service to a node. See docs/design/data-guards.md#host-directories. */
+import { isDockerDirectory } from './docker-root.ts'
 import { isTimeZonePath } from './harmless-mounts.ts'
 
 /** With the value `shared` on a service, every node has the same files in its host directories. */
@@ -9,4 +10,8 @@ const SYSTEM_PATH = /^\/((proc|sys|dev|run|var\/run|(usr\/)?lib\/modules)(\/.*)?
 
 /** Returns whether a bind mount's source may hold a service's files. A template differs between nodes on purpose. */
 export const mayHoldData = (path: string): boolean =>
-  path.startsWith('/') && !path.includes('{{') && !SYSTEM_PATH.test(path) && !isTimeZonePath(path)
+  path.startsWith('/') &&
+  !path.includes('{{') &&
+  !SYSTEM_PATH.test(path) &&
+  !isTimeZonePath(path) &&
+  !isDockerDirectory(path)

@@ -37,6 +37,15 @@ export const ACCESS_EFFECTS = {
       `${service} would get Essaim's socket through ${path}. That makes it root on the cluster, also with :ro`,
   }),
 
+  'all-volumes': defineEffect<{ service: string }>({
+    risk: 'exposure',
+    when: 'a service without the socket mounts [`/var/lib/docker/volumes`](../reference/compatibility.md#mounts-of-dockers-data-root)',
+    id: ({ service }) => `all-volumes:${service}`,
+    describe: ({ service }) =>
+      `${service} would get the volumes of all stacks on its node through /var/lib/docker/volumes. ` +
+      "They are Essaim's only if the node has the package essaim-docker, and no such directory",
+  }),
+
   'socket-of-one-node': defineEffect<{ service: string }>({
     risk: 'interruption',
     describe: ({ service }) =>

@@ -106,3 +106,25 @@ test('a variable that gives a service the socket causes the same question', asyn
   await team.setVariables('admin', { DIR: '/run' })
   assert.deepEqual(await listQuestions(team, await toApply(team)), ['socket:shop_agent'])
 })
+
+const VOLUMES = '/var/lib/docker/volumes'
+
+const toAgent = (team: Team, ...paths: readonly string[]) =>
+  toDeployment(team, { services: { agent: { volumes: paths.map((path) => `${path}:${path}`) } } })
+
+test("a mount of Docker's volumes causes one question, with or without the socket", async () => {
+  const team = await Team.start()
+  assert.deepEqual(await listQuestions(team, toAgent(team, VOLUMES, SOCKET)), ['socket:shop_agent'])
+  await team.scene.deploy(await team.scene.accept(toAgent(team, VOLUMES), 'all-volumes:shop_agent'))
+  assert.deepEqual(await listQuestions(team, toAgent(team, VOLUMES)), [])
+})
+
+test("a deployer can neither mount Docker's data root nor get a grant for it", async () => {
+  const team = await Team.start()
+  await team.add('mallory')
+  for (const path of [VOLUMES, '/var/lib/docker', '/var/lib/docker/containers']) {
+    const planned = team.as('mallory', (scene) => scene.plan(toAgent(team, path)))
+    await assert.rejects(planned, /may not mount the host directory/)
+    await assert.rejects(grant(team.scene, { HostFolders: [`${path}:ro`] }), { code: 'bad-user' })
+  }
+})

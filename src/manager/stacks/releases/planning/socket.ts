@@ -7,6 +7,7 @@ import type { Mount, Node, ReleaseService, ServiceSpec } from '../../../../../pr
 import type { DesiredStack } from '../../../../../proto/gen/releases.ts'
 import { isDelegated } from '../../../../shared/access/index.ts'
 import { containsEssaimSocket, ESSAIM_SOCKET, isDockerSocket } from '../../../../shared/base/engine-sockets.ts'
+import { isDockerVolumes } from '../../../../shared/volumes/docker-root.ts'
 import { belongsOn, takesTasks } from '../../../placement/index.ts'
 import { containerOf } from '../../../service-state.ts'
 import { listServices } from '../../../stack-index.ts'
@@ -35,7 +36,10 @@ export function planSocket(draft: Draft, desired: DesiredStack, homes: readonly 
   return { ...desired, services }
 }
 
-/** Asks before a service gets Essaim's socket, by whichever path. Call this before the services are planned. */
+/**
+ * Asks before a service gets Essaim's socket, by whichever path, or all volumes. The question about the socket covers
+ * both. Call this before the services are planned.
+ */
 export function askAboutSocket(draft: Draft, { services }: DesiredStack): void {
   const { view, stack } = draft.writer
   for (const { name, preStartOf, spec } of services) {
@@ -43,6 +47,8 @@ export function askAboutSocket(draft: Draft, { services }: DesiredStack): void {
     const running = findService(view, stack, preStartOf || name)?.spec
     if (path !== undefined && findSocketPath(running) === undefined)
       draft.report({ kind: 'socket', service: name, path })
+    const getsVolumes = listBinds(spec).some(isDockerVolumes) && !listBinds(running).some(isDockerVolumes)
+    if (getsVolumes && path === undefined) draft.report({ kind: 'all-volumes', service: name })
   }
 }
 
