@@ -4,7 +4,7 @@
 # the next run. Arguments name the steps to run, by default all. See docs/design/testing.md.
 set -euo pipefail
 cd "$(dirname "$(readlink -f "$0")")/.."
-STEPS=(virtualbox guide limits faults restarts upgrade reboot broken-upgrade)
+STEPS=(virtualbox guide limits faults restarts shutdown upgrade reboot broken-upgrade)
 [ $# -gt 0 ] || set -- "${STEPS[@]}"
 patterns=()
 for step in always "$@"; do

@@ -392,6 +392,10 @@ export interface TaskEndpoint {
   readonly isRestarting?:
     | boolean
     | undefined;
+  /** It is ready, but its machine shuts down. It counts as serving only while no other task of its service is. */
+  readonly isLastResort?:
+    | boolean
+    | undefined;
   /** Only for a task with data: its container does not run at present. */
   readonly isIdle?:
     | boolean
@@ -3314,6 +3318,7 @@ function createBaseTaskEndpoint(): TaskEndpoint {
     serving: false,
     isRunning: undefined,
     isRestarting: undefined,
+    isLastResort: undefined,
     isIdle: undefined,
     hostnames: [],
     stack: "",
@@ -3355,6 +3360,9 @@ export const TaskEndpoint = {
     }
     if (message.isRestarting !== undefined) {
       writer.uint32(3280).bool(message.isRestarting);
+    }
+    if (message.isLastResort !== undefined) {
+      writer.uint32(4480).bool(message.isLastResort);
     }
     if (message.isIdle !== undefined) {
       writer.uint32(2960).bool(message.isIdle);
@@ -3457,6 +3465,13 @@ export const TaskEndpoint = {
 
           message.isRestarting = reader.bool();
           continue;
+        case 560:
+          if (tag !== 4480) {
+            break;
+          }
+
+          message.isLastResort = reader.bool();
+          continue;
         case 370:
           if (tag !== 2960) {
             break;
@@ -3530,6 +3545,7 @@ export const TaskEndpoint = {
     message.serving = object.serving ?? false;
     message.isRunning = object.isRunning ?? undefined;
     message.isRestarting = object.isRestarting ?? undefined;
+    message.isLastResort = object.isLastResort ?? undefined;
     message.isIdle = object.isIdle ?? undefined;
     message.hostnames = object.hostnames?.map((e) => e) || [];
     message.stack = object.stack ?? "";

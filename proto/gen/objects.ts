@@ -2228,7 +2228,18 @@ export interface NodeDescription {
     | NodeDescription_VolumeNames
     | undefined;
   /** Changes with each start of the machine. Absent before feature level 12. */
-  readonly bootId?: string | undefined;
+  readonly bootId?:
+    | string
+    | undefined;
+  /** Set while the machine shuts down. It stays in the store until the node returns. Absent before feature level 12. */
+  readonly shutdown?:
+    | NodeDescription_Shutdown
+    | undefined;
+  /**
+   * The tasks that had no process when essaimd started, until their true status is stored. They get no traffic.
+   * Absent if there are none, and before feature level 12.
+   */
+  readonly staleTasks?: NodeDescription_TaskIds | undefined;
 }
 
 export interface NodeDescription_Addresses {
@@ -2237,6 +2248,15 @@ export interface NodeDescription_Addresses {
 
 export interface NodeDescription_VolumeNames {
   readonly values: readonly string[];
+}
+
+export interface NodeDescription_Shutdown {
+  /** The running tasks that have written no files of their own. */
+  readonly disposableTaskIds: readonly string[];
+}
+
+export interface NodeDescription_TaskIds {
+  readonly ids: readonly string[];
 }
 
 export interface NodeStatus {
@@ -2315,7 +2335,17 @@ export interface Node {
    * The earlier address of the only manager, until this node has a session again. Nobody can tell it the new one.
    * Absent before feature level 10.
    */
-  readonly staleManagerAddress?: string | undefined;
+  readonly staleManagerAddress?:
+    | string
+    | undefined;
+  /** The leader's response to `NodeDescription.shutdown`: the node's tasks have left the load balancers. */
+  readonly withdrawal?: Node_Withdrawal | undefined;
+}
+
+export interface Node_Withdrawal {
+  readonly atMs: number;
+  /** False if other machines are shutting down too. Tasks would pile up on the last one. */
+  readonly movesTasks: boolean;
 }
 
 /** The host directories that removed services have used on a node (src/manager/left-directories.ts), the oldest first. */
@@ -3151,7 +3181,11 @@ export interface Cluster {
     | boolean
     | undefined;
   /** Here they outlast their stacks, and are part of every backup. From feature level 11. */
-  readonly inherited?: Cluster_Inherited | undefined;
+  readonly inherited?:
+    | Cluster_Inherited
+    | undefined;
+  /** Set when shutdowns end the managers' majority, until the nodes are back or overdue. From feature level 12. */
+  readonly shutdown?: Cluster_Shutdown | undefined;
 }
 
 export interface Cluster_BlacklistedCertificatesEntry {
@@ -3166,6 +3200,11 @@ export interface Cluster_DemotedNodesEntry {
 
 export interface Cluster_Inherited {
   readonly hostnames: readonly InheritedHostname[];
+}
+
+export interface Cluster_Shutdown {
+  /** These nodes keep their tasks and volumes, even while they are down. */
+  readonly awaitedNodeIds: readonly string[];
 }
 
 export interface PackageRepository {
@@ -16399,6 +16438,8 @@ function createBaseNodeDescription(): NodeDescription {
     addresses: undefined,
     deviceVolumes: undefined,
     bootId: undefined,
+    shutdown: undefined,
+    staleTasks: undefined,
   };
 }
 
@@ -16466,6 +16507,12 @@ export const NodeDescription = {
     }
     if (message.bootId !== undefined) {
       writer.uint32(4162).string(message.bootId);
+    }
+    if (message.shutdown !== undefined) {
+      NodeDescription_Shutdown.encode(message.shutdown, writer.uint32(4482).fork()).ldelim();
+    }
+    if (message.staleTasks !== undefined) {
+      NodeDescription_TaskIds.encode(message.staleTasks, writer.uint32(4490).fork()).ldelim();
     }
     return writer;
   },
@@ -16624,6 +16671,20 @@ export const NodeDescription = {
 
           message.bootId = reader.string();
           continue;
+        case 560:
+          if (tag !== 4482) {
+            break;
+          }
+
+          message.shutdown = NodeDescription_Shutdown.decode(reader, reader.uint32());
+          continue;
+        case 561:
+          if (tag !== 4490) {
+            break;
+          }
+
+          message.staleTasks = NodeDescription_TaskIds.decode(reader, reader.uint32());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -16669,6 +16730,12 @@ export const NodeDescription = {
       ? NodeDescription_VolumeNames.fromPartial(object.deviceVolumes)
       : undefined;
     message.bootId = object.bootId ?? undefined;
+    message.shutdown = (object.shutdown !== undefined && object.shutdown !== null)
+      ? NodeDescription_Shutdown.fromPartial(object.shutdown)
+      : undefined;
+    message.staleTasks = (object.staleTasks !== undefined && object.staleTasks !== null)
+      ? NodeDescription_TaskIds.fromPartial(object.staleTasks)
+      : undefined;
     return message;
   },
 };
@@ -16759,6 +16826,96 @@ export const NodeDescription_VolumeNames = {
   fromPartial(object: DeepPartial<NodeDescription_VolumeNames>): NodeDescription_VolumeNames {
     const message = createBaseNodeDescription_VolumeNames() as any;
     message.values = object.values?.map((e) => e) || [];
+    return message;
+  },
+};
+
+function createBaseNodeDescription_Shutdown(): NodeDescription_Shutdown {
+  return { disposableTaskIds: [] };
+}
+
+export const NodeDescription_Shutdown = {
+  encode(message: NodeDescription_Shutdown, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    for (const v of message.disposableTaskIds) {
+      writer.uint32(10).string(v!);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): NodeDescription_Shutdown {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseNodeDescription_Shutdown() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.disposableTaskIds.push(reader.string());
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<NodeDescription_Shutdown>): NodeDescription_Shutdown {
+    return NodeDescription_Shutdown.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<NodeDescription_Shutdown>): NodeDescription_Shutdown {
+    const message = createBaseNodeDescription_Shutdown() as any;
+    message.disposableTaskIds = object.disposableTaskIds?.map((e) => e) || [];
+    return message;
+  },
+};
+
+function createBaseNodeDescription_TaskIds(): NodeDescription_TaskIds {
+  return { ids: [] };
+}
+
+export const NodeDescription_TaskIds = {
+  encode(message: NodeDescription_TaskIds, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    for (const v of message.ids) {
+      writer.uint32(10).string(v!);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): NodeDescription_TaskIds {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseNodeDescription_TaskIds() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.ids.push(reader.string());
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<NodeDescription_TaskIds>): NodeDescription_TaskIds {
+    return NodeDescription_TaskIds.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<NodeDescription_TaskIds>): NodeDescription_TaskIds {
+    const message = createBaseNodeDescription_TaskIds() as any;
+    message.ids = object.ids?.map((e) => e) || [];
     return message;
   },
 };
@@ -17160,6 +17317,7 @@ function createBaseNode(): Node {
     eviction: undefined,
     left: undefined,
     staleManagerAddress: undefined,
+    withdrawal: undefined,
   };
 }
 
@@ -17206,6 +17364,9 @@ export const Node = {
     }
     if (message.staleManagerAddress !== undefined) {
       writer.uint32(498).string(message.staleManagerAddress);
+    }
+    if (message.withdrawal !== undefined) {
+      Node_Withdrawal.encode(message.withdrawal, writer.uint32(4482).fork()).ldelim();
     }
     return writer;
   },
@@ -17315,6 +17476,13 @@ export const Node = {
 
           message.staleManagerAddress = reader.string();
           continue;
+        case 560:
+          if (tag !== 4482) {
+            break;
+          }
+
+          message.withdrawal = Node_Withdrawal.decode(reader, reader.uint32());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -17355,6 +17523,65 @@ export const Node = {
       ? LeftDirectories.fromPartial(object.left)
       : undefined;
     message.staleManagerAddress = object.staleManagerAddress ?? undefined;
+    message.withdrawal = (object.withdrawal !== undefined && object.withdrawal !== null)
+      ? Node_Withdrawal.fromPartial(object.withdrawal)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseNode_Withdrawal(): Node_Withdrawal {
+  return { atMs: 0, movesTasks: false };
+}
+
+export const Node_Withdrawal = {
+  encode(message: Node_Withdrawal, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.atMs !== 0) {
+      writer.uint32(8).int64(message.atMs);
+    }
+    if (message.movesTasks !== false) {
+      writer.uint32(16).bool(message.movesTasks);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): Node_Withdrawal {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseNode_Withdrawal() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 8) {
+            break;
+          }
+
+          message.atMs = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 2:
+          if (tag !== 16) {
+            break;
+          }
+
+          message.movesTasks = reader.bool();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<Node_Withdrawal>): Node_Withdrawal {
+    return Node_Withdrawal.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<Node_Withdrawal>): Node_Withdrawal {
+    const message = createBaseNode_Withdrawal() as any;
+    message.atMs = object.atMs ?? 0;
+    message.movesTasks = object.movesTasks ?? false;
     return message;
   },
 };
@@ -23443,6 +23670,7 @@ function createBaseCluster(): Cluster {
     maintenance: undefined,
     automationPaused: undefined,
     inherited: undefined,
+    shutdown: undefined,
   };
 }
 
@@ -23504,6 +23732,9 @@ export const Cluster = {
     }
     if (message.inherited !== undefined) {
       Cluster_Inherited.encode(message.inherited, writer.uint32(2962).fork()).ldelim();
+    }
+    if (message.shutdown !== undefined) {
+      Cluster_Shutdown.encode(message.shutdown, writer.uint32(4482).fork()).ldelim();
     }
     return writer;
   },
@@ -23654,6 +23885,13 @@ export const Cluster = {
 
           message.inherited = Cluster_Inherited.decode(reader, reader.uint32());
           continue;
+        case 560:
+          if (tag !== 4482) {
+            break;
+          }
+
+          message.shutdown = Cluster_Shutdown.decode(reader, reader.uint32());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -23715,6 +23953,9 @@ export const Cluster = {
     message.automationPaused = object.automationPaused ?? undefined;
     message.inherited = (object.inherited !== undefined && object.inherited !== null)
       ? Cluster_Inherited.fromPartial(object.inherited)
+      : undefined;
+    message.shutdown = (object.shutdown !== undefined && object.shutdown !== null)
+      ? Cluster_Shutdown.fromPartial(object.shutdown)
       : undefined;
     return message;
   },
@@ -23873,6 +24114,51 @@ export const Cluster_Inherited = {
   fromPartial(object: DeepPartial<Cluster_Inherited>): Cluster_Inherited {
     const message = createBaseCluster_Inherited() as any;
     message.hostnames = object.hostnames?.map((e) => InheritedHostname.fromPartial(e)) || [];
+    return message;
+  },
+};
+
+function createBaseCluster_Shutdown(): Cluster_Shutdown {
+  return { awaitedNodeIds: [] };
+}
+
+export const Cluster_Shutdown = {
+  encode(message: Cluster_Shutdown, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    for (const v of message.awaitedNodeIds) {
+      writer.uint32(10).string(v!);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): Cluster_Shutdown {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseCluster_Shutdown() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.awaitedNodeIds.push(reader.string());
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<Cluster_Shutdown>): Cluster_Shutdown {
+    return Cluster_Shutdown.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<Cluster_Shutdown>): Cluster_Shutdown {
+    const message = createBaseCluster_Shutdown() as any;
+    message.awaitedNodeIds = object.awaitedNodeIds?.map((e) => e) || [];
     return message;
   },
 };

@@ -273,6 +273,6 @@ function listStages(basics: Basics, parts: AllParts, api: NodePart): Stages {
       api,
     ],
     [restartAnnouncement(replicator)],
-    [{ stop: ({ withMachine }) => (withMachine ? proxy.departure.announce() : undefined) }],
+    [cluster.shutdownAnnouncement(parts)],
   ]
 }

@@ -46,7 +46,7 @@ import {
   createRoleManager,
   writeRole,
 } from './membership/index.ts'
-import { createOrchestration } from './orchestrator/index.ts'
+import { createOrchestration, ShutdownLoop } from './orchestrator/index.ts'
 import type { RaftEvents, RaftNode, StateMachine } from './raft/contract.ts'
 import { AdoptionLoop, releaseHandlers, ReleaseLoop } from './stacks/releases/index.ts'
 import { createReplicationHandlers, leasesService, ReplicationLoop } from './replication/index.ts'
@@ -344,11 +344,13 @@ class ComposedManager implements Manager {
     const { clock, random, logger } = this.#components
     const { store, raft } = this
     const { usage, programmed } = this.dispatcher
+    const silenceMs = (nodeId: string): number => this.dispatcher.silenceMs(nodeId)
     return [
       this.#history,
       createRoleManager({ store, raft, clock, logger }),
       createRootRotation({ store, clock, random, logger }),
       ...createOrchestration({ store, clock: store.clock, random, logger, programmed, usage }),
+      new ShutdownLoop({ store, clock: store.clock, logger, programmed, silenceMs }),
       new EstimateLoop({ store, clock, logger, usage }),
       createAllocator({ store, clock: store.clock, logger, random, ipam: this.#ipamQueries }),
       createScheduler({ store, clock: store.clock, random, logger, usage }),
@@ -365,7 +367,7 @@ class ComposedManager implements Manager {
         random,
         logger,
         usage: this.dispatcher.usage,
-        silenceMs: (nodeId) => this.dispatcher.silenceMs(nodeId),
+        silenceMs,
         logs: this.#logBroker,
         pages: this.#pageQueries,
       }),

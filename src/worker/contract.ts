@@ -118,6 +118,11 @@ export interface NodeWorker extends Startable {
    */
   announceRestart(graceMs: number): Promise<void>
   /**
+   * Tells the managers that the machine shuts down. Resolves when its tasks have left the load balancers of all nodes,
+   * or after five seconds. Call `stop` afterwards.
+   */
+  announceShutdown(): Promise<void>
+  /**
    * Ends all tasks, removes their containers and the cluster's networks. Call this when the node has left the cluster,
    * and `stop` afterwards.
    */

@@ -25,6 +25,7 @@ import { withAssumedRecovery, type NodeNetworkFacts } from './network/cluster-st
 import { LeaderAbsence } from './network/leader-absence.ts'
 import { NetworkSync } from './network/network-sync.ts'
 import { explainUnreachable, listHostnames, type UnreachableNode } from './network/problems.ts'
+import { ShutdownReporter } from './shutdown.ts'
 import { AgentStore, type KeptState } from './state/agent-store.ts'
 import { AssignmentSet, type AssignedItems } from './state/assignment-set.ts'
 import { StatusKeeper } from './state/status-keeper.ts'
@@ -59,6 +60,7 @@ class TaskWorker implements NodeWorker {
   readonly #tasks: TaskSet
   readonly #volumes: NodeVolumes | undefined
   readonly #features: readonly WorkerFeature[]
+  readonly #shutdown: ShutdownReporter
   readonly #gate = new StartGate()
   readonly #attachments = new AttachmentTasks()
   #set = new AssignmentSet()
@@ -124,7 +126,13 @@ class TaskWorker implements NodeWorker {
       this.#volumes ? withGate(executor, this.#volumes, clock) : executor,
     )
     const context = this.#featureContext()
-    this.#features = (components.features ?? []).map((create) => create(context))
+    this.#shutdown = this.#createShutdownReporter(context)
+    this.#features = [this.#shutdown, ...(components.features ?? []).map((create) => create(context))]
+  }
+
+  #createShutdownReporter(context: FeatureContext): ShutdownReporter {
+    const sendDescription = (): Promise<void> => this.descriptionChanged()
+    return new ShutdownReporter({ ...context, reporter: this.#reporter, node: () => this.#node, sendDescription })
   }
 
   #createGuard(): FaultGuard | undefined {
@@ -175,6 +183,7 @@ class TaskWorker implements NodeWorker {
     if (kept.managers.managers.length > 0) this.#managers = kept.managers.managers
     this.#volumes?.start()
     this.#resume(kept)
+    await this.#shutdown.findStaleTasks()
     this.#leaderAbsence.setHasLeader(false)
     this.#agent = this.#makeAgent()
     this.#agent.start()
@@ -285,7 +294,7 @@ class TaskWorker implements NodeWorker {
     const roundTripMs = this.#agent?.roundTripMs ?? 0
     const unreachableHostnames = listHostnames(this.#listUnreachable())
     this.#description = { ...machine, roundTripMs, networkProblems: this.networkProblems(), unreachableHostnames }
-    return this.#description
+    return { ...this.#description, ...this.#shutdown.facts }
   }
 
   /**
@@ -351,6 +360,10 @@ class TaskWorker implements NodeWorker {
 
   async announceRestart(graceMs: number): Promise<void> {
     await this.#agent?.announceRestart(graceMs)
+  }
+
+  announceShutdown(): Promise<void> {
+    return this.#shutdown.announce()
   }
 
   async leave(): Promise<void> {

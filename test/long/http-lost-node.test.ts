@@ -11,7 +11,7 @@ import { eventually, PRODUCT, ROOT } from '../kit/cluster.ts'
 import { importServers, NODE_MOUNTS, SERVER_HEALTH } from '../kit/graceful-server.ts'
 import { commandsOf } from '../kit/page.ts'
 import { startLoad } from '../kit/steady-load.ts'
-import { SystemdMachines, type SystemdMachine } from '../kit/systemd-machine.ts'
+import { SystemdMachines, TIMEOUT_MS, type SystemdMachine } from '../kit/systemd-machine.ts'
 import { TestRelease } from '../kit/test-release.ts'
 
 const PAGE = join(ROOT, 'docs/guides/lost-node.md')
@@ -23,6 +23,7 @@ const RESPONSES_IN_A_ROW = 12
 const WATCHED_MS = 15_000
 const PAUSE_MS = 200
 const ASK_MUTE = "curl --header 'Host: mute.example.test' http://192.0.2.11"
+const READ_LOG = 'journalctl --no-pager --merge --unit essaimd'
 const CURL_TIMED_OUT = 28
 
 let all: SystemdMachines
@@ -36,6 +37,11 @@ const follow = (heading: string, directory = '.') =>
 const visit = async (url: string): Promise<string> =>
   (await all.try(`curl --silent --insecure --max-time 10 ${url}`)).stdout
 const holdsAddress = async (machine: SystemdMachine) => (await machine.run('ip address')).includes(FLOATING)
+
+async function isSecondReady(): Promise<boolean> {
+  const status = await essaim('node', 'inspect', '--format', '{{json .Status}}', 'm2')
+  return status.includes('"State":"ready"') && !status.includes('shutting down')
+}
 
 async function untilServed(address: string): Promise<void> {
   await eventually(`responses from ${address}`, async () => {
@@ -117,13 +123,30 @@ test("behind the balancer, an allow list sees the visitor's address", async () =
   assert.equal(await m1.run(`curl --silent --output /dev/null --write-out '%{http_code}' http://${BALANCER}/`), '403')
 })
 
+test('a plain reboot loses no request, because systemd stops essaimd before the containers', async (t) => {
+  assert.notEqual(await m2.run('essaim ps --quiet --filter name=web'), '')
+  using load = startLoad(all, [`http://${BALANCER}/`], 20)
+  await m2.run('systemctl restart essaimd')
+  assert.doesNotMatch(await m2.run(READ_LOG), /the machine is shutting down/)
+  await eventually('m2 to be ready', isSecondReady)
+  await m2.run('systemd-run --on-active=1 --timer-property=AccuracySec=1 reboot')
+  await eventually('m2 to return', async () => m2.boots === 2 && (await isSecondReady()), TIMEOUT_MS)
+  const { responses, failures, losses } = await load.stop()
+  t.diagnostic(`${responses} requests got a response`)
+  assert.deepEqual(failures, {}, JSON.stringify(losses))
+  assert.ok(responses > 100)
+  assert.match(await m2.run(READ_LOG), /the tasks have left the load balancers/)
+  // The next test needs a replica on m2 again.
+  for (const replicas of [1, 2]) await essaim('service', 'scale', `web=${replicas}`)
+})
+
 test('a planned reboot behind the balancer loses no request', async (t) => {
   using load = startLoad(all, [`http://${BALANCER}/`], 20)
   await essaim('node', 'reboot', 'm2')
   const { responses, failures, losses } = await load.stop()
   t.diagnostic(`${responses} requests got a response`)
   assert.deepEqual(failures, {}, JSON.stringify(losses))
-  assert.equal(m2.boots, 2)
+  assert.equal(m2.boots, 3)
   assert.ok(responses > 100)
 })
 

@@ -12,6 +12,7 @@ import { seededRandom, type Random } from '../../src/shared/base/random.ts'
 import {
   createWorker,
   taskLogs,
+  type CreateWorkerFeature,
   type Executor,
   type NodeWorker,
   type TaskController,
@@ -42,11 +43,27 @@ export interface WorkerContext {
   onSeen(worker: SimWorker, storeIndex: number): void
 }
 
+/** The part of `taskLinks` that a move waits for. */
+const socketCounts: CreateWorkerFeature = ({ tasks, clock }) => {
+  const count = async (taskId: string): Promise<void> => {
+    const runner = tasks.runner(taskId)
+    if (runner?.task.reportsSockets === true && runner.status.links?.sockets === undefined)
+      runner.addLinks({ sockets: await runner.controller.countSockets?.() })
+  }
+  return {
+    assigned(changes) {
+      for (const { kind, key } of changes) if (kind === 'tasks') clock.after(1_000, () => void count(key))
+    },
+  }
+}
+
 export class SimWorker {
   readonly place: Place
   /** The machine's containers. They survive the process, and remain as stopped containers after a power failure. */
   readonly containers: FakeExecutor
   worker: NodeWorker | undefined
+  /** The data plane of the current process. */
+  plane = new FakePlane()
   /** How long a container takes to stop. */
   stopMs = 0
   /** Its containers end only when their timeout or grace period is over. */
@@ -90,13 +107,14 @@ export class SimWorker {
     const { clock: time, clockRate, random } = this.#around
     const clock = place.machine.clock(time.skewed(clockRate(place.name), () => place.lives(life)))
     const connect = this.#connect()
+    this.plane = new FakePlane()
     return {
-      plane: new FakePlane(),
+      plane: this.plane,
       credentials: { current: () => undefined, renew: () => undefined },
       clock,
       random: seededRandom(random.below(2 ** 31)),
       logger: silentLogger,
-      features: [taskLogs],
+      features: [taskLogs, socketCounts],
       executor: () => this.#executor(life, clock),
       describeNode: () => Promise.resolve(this.#description()),
       overrides: { connect, heartbeats: inlineHeartbeats(clock, connect), database: this.#database(life) },

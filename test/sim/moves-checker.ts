@@ -85,5 +85,6 @@ export class MovesChecker {
 }
 
 function isUp(view: ReadView, { nodeId }: Task): boolean {
-  return (view.get('node', nodeId)?.status?.state ?? NodeState.DOWN) !== NodeState.DOWN
+  const node = view.get('node', nodeId)
+  return (node?.status?.state ?? NodeState.DOWN) !== NodeState.DOWN && node?.description?.shutdown === undefined
 }

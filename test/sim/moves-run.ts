@@ -6,7 +6,7 @@ import { Cluster, FailureAction, Node, NodeAvailability, NodeState, ServiceSpec 
 import { TaskState, TaskStatus, UpdateOrder, type DeepPartial, type Task } from '../../proto/gen/objects.ts'
 import { createAllocator } from '../../src/manager/allocator/index.ts'
 import { serviceHandlers } from '../../src/manager/control/services.ts'
-import { createOrchestration } from '../../src/manager/orchestrator/index.ts'
+import { createOrchestration, ShutdownLoop } from '../../src/manager/orchestrator/index.ts'
 import { createScheduler } from '../../src/manager/scheduler/index.ts'
 import type { LeaderLoop, ReadView, WriteView } from '../../src/manager/store/index.ts'
 import { findUnreadySinceMs } from '../../src/manager/task-rules/departure.ts'
@@ -69,7 +69,7 @@ export class MovesRun {
         'cluster',
         Cluster.fromPartial({ id: 'c', featureLevel: FEATURE_LEVEL, spec: { taskHistoryLimit: 2 } }),
       )
-      for (const id of NODES) view.create('node', Node.fromPartial({ id, description: { hostname: id }, ...HEALTHY }))
+      for (const id of NODES) view.create('node', Node.fromPartial({ id, ...HEALTHY, description: { hostname: id } }))
     })
     await this.#elect()
     this.clock.every(AGENT_PERIOD_MS, () => void this.store.update((view) => this.#runAgents(view)))
@@ -86,6 +86,7 @@ export class MovesRun {
       activations: () => this.changeNode(nodeId, HEALTHY),
       repairs: () => Promise.all(NODES.slice(0, 3).map((id) => this.changeNode(id, HEALTHY))),
       reboots: () => this.changeNode(nodeId, { eviction: {} }),
+      shutdowns: () => this.#shutDown(nodeId),
       labels: () => this.changeNode(nodeId, { spec: { annotations: { labels: {} } } }),
       nodeFailures: () => this.changeNode(nodeId, { status: { state: NodeState.DOWN } }),
       updates: () => this.#update(this.#pick(SERVICES)),
@@ -170,12 +171,20 @@ export class MovesRun {
     })
   }
 
-  changeNode(id: string, { spec, status, ...others }: DeepPartial<Node>): Promise<void> {
+  changeNode(id: string, { spec, status, description, ...others }: DeepPartial<Node>): Promise<void> {
     return this.store.update((view) => {
       const node = view.get('node', id)!
       const changed = { ...node, ...others, spec: { ...node.spec, ...spec }, status: { ...node.status, ...status } }
-      view.update('node', Node.fromPartial(changed))
+      view.update('node', Node.fromPartial({ ...changed, description: { ...node.description, ...description } }))
     })
+  }
+
+  /** About half of the node's tasks have files of their own. */
+  async #shutDown(nodeId: string): Promise<void> {
+    const disposable = [...this.#view.tasks({ nodeId })].filter(() => this.#pick([true, false]))
+    await this.changeNode(nodeId, { description: { shutdown: { disposableTaskIds: disposable.map(({ id }) => id) } } })
+    await this.clock.run(this.#random.below(8_000))
+    await this.changeNode(nodeId, { status: { state: NodeState.DOWN } })
   }
 
   /** The nodes are silent until they have found the new leader. */
@@ -184,8 +193,13 @@ export class MovesRun {
     const up = NODES.filter((id) => !isLost(this.#view.get('node', id)))
     for (const id of up) await this.changeNode(id, { status: { state: NodeState.UNKNOWN } })
     const programmed = { allProgrammedSince: () => true, onChange: () => () => undefined }
-    const parts = this.#parts
-    this.#loops = [...createOrchestration({ ...parts, programmed }), createAllocator(parts), createScheduler(parts)]
+    const parts = { ...this.#parts, programmed, silenceMs: () => 0 }
+    this.#loops = [
+      ...createOrchestration(parts),
+      new ShutdownLoop(parts),
+      createAllocator(parts),
+      createScheduler(parts),
+    ]
     for (const loop of this.#loops) await loop.start()
     await this.clock.run(1_000)
     for (const id of up) await this.changeNode(id, { status: { state: NodeState.READY } })
@@ -240,6 +254,8 @@ const HEALTHY: DeepPartial<Node> = {
   spec: { availability: NodeAvailability.ACTIVE, annotations: { labels: { disk: 'ssd' } } },
   status: { state: NodeState.READY },
   eviction: undefined,
+  description: { shutdown: undefined },
+  withdrawal: undefined,
 }
 
 const imageOf = (spec: Task['spec']): string => (spec?.runtime?.$case === 'container' ? spec.runtime.value.image : '')

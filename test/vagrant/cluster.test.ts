@@ -199,17 +199,20 @@ test('faults: tasks keep running while the only manager is off, and it returns w
   await machines.until('manager1', 'essaim service ls', /demo_web.* 3\/3 /)
 })
 
+/** Runs a plain `reboot`, and waits until the machine and its essaimd have started again. */
+async function reboot(machine: string): Promise<void> {
+  const readBootId = 'cat /proc/sys/kernel/random/boot_id'
+  const before = await machines.run(machine, readBootId)
+  // The connection may end before the command does.
+  await machines.try(machine, 'reboot')
+  await machines.until(machine, readBootId, new RegExp(`^(?!${before})\\w`))
+  await machines.until(machine, 'systemctl is-active essaimd', /^active/)
+}
+
 test('restarts: everything comes back by itself when machines restart', async () => {
   await machines.run('worker1', `essaim run --detach --restart always --name stays ${FETCHED}`)
   for (const machine of ALL) {
-    const boot = await machines.run(machine, 'cat /proc/sys/kernel/random/boot_id')
-    await machines.try(machine, 'systemctl reboot')
-    await eventually(
-      `${machine} to restart`,
-      async () =>
-        ![boot, ''].includes((await machines.try(machine, 'cat /proc/sys/kernel/random/boot_id')).stdout.trim()),
-      TIMEOUT_MS,
-    )
+    await reboot(machine)
     await machines.until('manager1', 'essaim node ls', READY)
     await machines.until('manager1', 'essaim service ls', /demo_web.* 3\/3 /)
   }
@@ -323,7 +326,7 @@ async function upgrade(version: string, script: string): Promise<string> {
   return maintain('swarm upgrade --package /var/tmp/next.deb')
 }
 
-test('upgrade, reboot, broken-upgrade: a service with two replicas is deployed', () =>
+test('shutdown, upgrade, reboot, broken-upgrade: a service with two replicas is deployed', () =>
   withLogs(async () => {
     // An emulated node needs long to find a manager that has restarted, and to take a task out of its rules.
     const server = 'trap "sleep 30; exit" TERM; httpd -f -p 80 -h /www & wait'
@@ -335,6 +338,21 @@ test('upgrade, reboot, broken-upgrade: a service with two replicas is deployed',
         --health-cmd 'wget -qO- http://127.0.0.1/' --health-interval 20s --health-timeout 2m essaim/demo:1 sh -c '${server}'`,
     )
     await machines.until('manager1', 'essaim service ls', /steady.* 2\/2 /)
+  }))
+
+test('shutdown: a plain reboot of a worker loses no request', () =>
+  withLogs(async () => {
+    const listTasks = 'essaim service ps steady --filter desired-state=running --format'
+    const homes = (await machines.run('manager1', `${listTasks} {{.Node}}`)).split('\n')
+    assert.equal(new Set(homes).size, 2, 'another replica must remain')
+    const worker = WORKERS.find((name) => homes.includes(name))!
+    await underLoad('192.168.56.11', async () => {
+      await reboot(worker)
+      // With the long heartbeat period, the node may never count as down. Its message ends with its next session.
+      const readStatus = `essaim node inspect --format '{{json .Status}}' ${worker}`
+      await machines.until('manager1', readStatus, /^(?!.*shutting down).*"State":"ready"/)
+      await machines.until('manager1', `${listTasks} {{.CurrentState}}`, /^(Running .*\n){2}$/)
+    })
   }))
 
 test('upgrade: the cluster upgrades itself, and the service loses no request', () =>

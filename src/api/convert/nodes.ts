@@ -69,13 +69,18 @@ export function toNodeSpec(spec: ApiNodeSpec): NodeSpec {
   })
 }
 
+function describeShutdown(node: Node): string {
+  if (node.description?.shutdown === undefined) return ''
+  return node.status?.state === NodeState.DOWN ? 'shut down' : 'shutting down'
+}
+
 export function apiNode(node: Node): ApiNode {
   const problems = node.status?.state === NodeState.READY ? node.description?.networkProblems : undefined
   const current = node.status?.state === NodeState.DOWN ? [] : listConditions(node)
   const conditions = current.map(({ kind }) => ({ Kind: kind, Message: CONDITIONS[kind].text }))
   // Docker's client shows only the message.
   const sentences = conditions.map(({ Message }) => `${node.description?.hostname ?? node.id} ${Message}`)
-  const message = node.status?.message || [...sentences, ...(problems ?? [])].join('. ')
+  const message = describeShutdown(node) || node.status?.message || [...sentences, ...(problems ?? [])].join('. ')
   return {
     ID: node.id,
     Version: { Index: node.meta?.version ?? 0 },

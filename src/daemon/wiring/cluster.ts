@@ -233,6 +233,15 @@ export function membershipPart(needs: { agent: ClusterWorker; swarm: SwarmNode; 
   }
 }
 
+/** Tells an external load balancer and the other nodes that the machine shuts down, while everything still runs. */
+export function shutdownAnnouncement({ agent, proxy }: { agent: ClusterWorker; proxy: HttpProxy }): NodePart {
+  return {
+    async stop({ withMachine }) {
+      if (withMachine) await Promise.all([proxy.departure.announce(), agent.worker?.announceShutdown()])
+    },
+  }
+}
+
 interface DescriptionNeeds {
   readonly machine: MachineFacts
   readonly plane: NetworkPlane

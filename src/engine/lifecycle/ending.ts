@@ -40,6 +40,8 @@ export class Ending {
   readonly #context: EngineContext
   readonly #lifecycle: Lifecycle
   readonly #eraser: Eraser
+  /** The containers that have got their stop signal, and are within their grace period. */
+  readonly #stopping = new Set<Container>()
 
   constructor(context: EngineContext, lifecycle: Lifecycle, eraser: Eraser) {
     this.#context = context
@@ -92,7 +94,10 @@ export class Ending {
     if (graceMs !== 0 && signal !== signalNumber('SIGKILL')) await this.#finishLoading(container)
     this.#send(container, signal)
     this.#context.events.container(container, 'kill', { signal: String(signal) })
-    if (await this.#endsWithin(container, graceMs)) return
+    this.#stopping.add(container)
+    const hasEnded = await this.#endsWithin(container, graceMs)
+    this.#stopping.delete(container)
+    if (hasEnded) return
     this.#send(container, signalNumber('SIGKILL'))
     this.#context.events.container(container, 'kill', { signal: '9' })
     if (!(await this.#endsWithin(container, KILL_TIMEOUT_MS)))
@@ -121,7 +126,8 @@ export class Ending {
     if (container.facts.task !== undefined) container.progress.error = NODE_WENT_DOWN
     const graceMs = seconds < 0 ? longestMs : Math.min(seconds * 1000, longestMs)
     await this.#finishLoading(container)
-    this.#send(container, signalNumber(signal))
+    // A second stop signal makes many programs skip their cleanup.
+    if (!this.#stopping.has(container)) this.#send(container, signalNumber(signal))
     if (await this.#endsWithin(container, graceMs)) return
     this.#send(container, signalNumber('SIGKILL'))
     if (!(await this.#endsWithin(container, SHUTDOWN_KILL_TIMEOUT_MS)))

@@ -32,6 +32,7 @@ export function concernsOwnNode(before: Node | undefined, after: Node): boolean 
       node.ordinal,
       node.status?.state,
       node.status?.conditions,
+      node.withdrawal,
     ])
   return text(before) !== text(after)
 }

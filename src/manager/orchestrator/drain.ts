@@ -15,6 +15,8 @@ import { isDead, isLost, shouldRun, stateOf } from '../task-rules/task-life.ts'
 
 /** Timeout for the nodes to apply the change. A node that does not respond must not keep the task from stopping. */
 const DRAIN_LIMIT_MS = 2_000
+/** The same after an election, because some nodes must first notice that their manager is gone, and find another. */
+const RECONNECT_LIMIT_MS = 5_000
 /** How long a task that has moved may finish its open requests. Idle persistent connections take all of this time. */
 const MOVE_DRAIN_LIMIT_MS = 5 * 60_000
 /** A report may be this old. An earlier one would miss the last requests. */
@@ -35,6 +37,8 @@ export interface DrainInput {
   readonly programmed: boolean
   /** Its replacement from a move serves, and it may still have open requests. */
   readonly isFinishing?: boolean
+  /** When this manager became the leader. The nodes may have heard nothing from its predecessor. */
+  readonly leaderSinceMs?: number
   readonly nowMs: number
 }
 
@@ -48,9 +52,11 @@ function awaitsNodes(task: Task): boolean {
   return task.draining || (task.handover?.phase === HandoverPhase.JOINING && stateOf(task) === TaskState.RUNNING)
 }
 
-export function decideDrain({ task, nodeLost, programmed, isFinishing, nowMs }: DrainInput): KeyedDecision {
+export function decideDrain(input: DrainInput): KeyedDecision {
+  const { task, nodeLost, programmed, isFinishing, leaderSinceMs = -Infinity, nowMs } = input
   if (!awaitsNodes(task)) return { steps: [] }
-  const limitMs = findDeadlineMs(task)
+  const isInherited = task.draining && task.drainingSinceMs < leaderSinceMs
+  const limitMs = Math.max(findDeadlineMs(task), isInherited ? leaderSinceMs + RECONNECT_LIMIT_MS : 0)
   if (!programmed && !nodeLost && !isDead(task) && nowMs < limitMs) return { steps: [], wakeAtMs: limitMs }
   const step = toNextStep(task)
   const mayFinish = isFinishing && !nodeLost && !isDead(task) && nowMs < task.drainingSinceMs + MOVE_DRAIN_LIMIT_MS
@@ -98,9 +104,11 @@ export function createDrainLoop(components: DrainComponents): LeaderLoop {
   const { programmed, usage } = components
   /** The waiting tasks, in the order of the store index that the nodes must apply. */
   const draining = new Map<string, number>()
+  let leaderSinceMs = 0
   return createKeyedLoop(components, {
     name: 'drain',
     *initial(view) {
+      leaderSinceMs = components.clock.wallMs()
       draining.clear()
       const tasks = [...view.list('task')].filter(awaitsNodes).sort((left, right) => indexOf(left) - indexOf(right))
       for (const task of tasks) {
@@ -128,7 +136,7 @@ export function createDrainLoop(components: DrainComponents): LeaderLoop {
       // have applied it.
       const isProgrammed = index >= 0 && programmed.allProgrammedSince(index)
       const isFinishing = usage !== undefined && hasMoved(view, task) && !isIdle(usage, task, nowMs)
-      return decideDrain({ task, nodeLost, programmed: isProgrammed, isFinishing, nowMs })
+      return decideDrain({ task, nodeLost, programmed: isProgrammed, isFinishing, leaderSinceMs, nowMs })
     },
     also: (mark) =>
       programmed.onChange(() => {

@@ -53,4 +53,5 @@ export function createOrchestration(components: OrchestrationComponents): readon
 }
 
 export { createTaskReaper } from './reaper.ts'
+export { ShutdownLoop } from './shutdown-loop.ts'
 export { newTask } from './task-factory.ts'

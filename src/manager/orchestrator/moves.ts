@@ -6,22 +6,17 @@
  * draw tasks away from a healthy node. The target must also have room for the peaks of all its tasks, so no task comes
  * back.
  */
-import { MountType, PublishMode, RestartCondition, TaskState } from '../../../proto/gen/objects.ts'
+import { TaskState } from '../../../proto/gen/objects.ts'
 import type { Node, Service, Task } from '../../../proto/gen/objects.ts'
-import { resolvePath } from '../../shared/base/clean-path.ts'
-import { isTimeZonePath } from '../../shared/volumes/harmless-mounts.ts'
 import { listConditions } from '../../shared/causes/conditions.ts'
-import { isOnHostNetwork } from '../http-services.ts'
 import { belongsOn, computeCrowdingLimit, ESTIMATE_MARGIN, refusalOn, Spread, takesTasks } from '../placement/index.ts'
 import type { Footprint, MemoryBalance, SpreadChange } from '../placement/index.ts'
-import { containerOf, effectiveMode, isBeingReleased, TASK_MOVE_LABEL } from '../service-state.ts'
 import type { ReadView } from '../store/index.ts'
 import { findDeparture } from '../task-rules/departure.ts'
 import { isTaskDirty } from '../task-rules/dirty.ts'
 import { createdAtMs, shouldRun, stateOf } from '../task-rules/task-life.ts'
-import { isPaused, isUpdating } from '../task-rules/update-status.ts'
-import { keepsData, runsDatabase } from '../volumes/index.ts'
-import { findChosenCondition } from '../task-rules/servers.ts'
+import { allowsOptionalMoves, isStateless } from '../task-rules/movable.ts'
+import { hasAnnouncedShutdown } from '../task-rules/shutdown.ts'
 
 /** A node is under pressure when less than this share of its memory is available. */
 const PRESSURE_SHARE = 0.1
@@ -158,41 +153,18 @@ function rankTargets(nodes: readonly MemoryBalance[]): readonly Node[] {
   return active.sort((left, right) => rank(left) - rank(right)).map(({ node }) => node)
 }
 
-function mayMove(view: ReadView, service: Service): boolean {
-  if (effectiveMode(service)?.$case !== 'replicated') return false
-  if (service.spec?.annotations?.labels[TASK_MOVE_LABEL] === 'never') return false
-  // With `on-failure`, the task may be a batch that runs to its end, and would begin again.
-  if ((findChosenCondition(service.spec) ?? RestartCondition.ANY) !== RestartCondition.ANY) return false
-  return !usesItsHost(view, service) && isAtRest(view, service)
-}
-
-/** A read-only volume keeps its task in place too, because other nodes do not have its files. */
-function isStateless(view: ReadView, service: Service, task: Task): boolean {
-  const mounts = containerOf(service.spec)?.mounts ?? []
-  const writes = mounts.some(({ type, readOnly }) => !readOnly && type === MountType.VOLUME)
-  const targets = new Set(mounts.map(({ target }) => resolvePath('/', target)))
-  const imageVolumes = task.status?.container?.imageVolumes?.split(',') ?? []
-  const hasAnonymousVolume = imageVolumes.some((path) => !targets.has(resolvePath('/', path)))
-  return !writes && !hasAnonymousVolume && !keepsData(service) && !runsDatabase(view, service)
-}
-
-/** Clients reach such a task at its node's address, or it reads files that may differ on other nodes. */
-function usesItsHost(view: ReadView, service: Service): boolean {
-  const hasHostPort = service.spec?.endpoint?.ports.some(({ mode }) => mode === PublishMode.HOST) === true
-  const binds = containerOf(service.spec)?.mounts.filter(({ type }) => type === MountType.BIND) ?? []
-  const hasBindMount = binds.some(({ source, readOnly }) => !readOnly || !isTimeZonePath(source))
-  return hasHostPort || hasBindMount || isOnHostNetwork(service, view)
-}
+const mayMove = (view: ReadView, service: Service): boolean =>
+  allowsOptionalMoves(view, service) && isAtRest(view, service)
 
 /**
  * Returns true if every slot has exactly one running task, and none of them is about to be replaced. So an optional
  * move never adds to the replicas that an update, a drain or a failure costs the service.
  */
 function isAtRest(view: ReadView, service: Service): boolean {
-  if (isUpdating(service) || isPaused(service) || isBeingReleased(view, service)) return false
   const replicas = listReplicas(view, service)
   const stays = (task: Task): boolean =>
     stateOf(task) === TaskState.RUNNING &&
+    !hasAnnouncedShutdown(view.get('node', task.nodeId)) &&
     findDeparture(view, service, task) === undefined &&
     !isTaskDirty(service, task, view.get('node', task.nodeId))
   return new Set(replicas.map(({ slot }) => slot)).size === replicas.length && replicas.every(stays)

@@ -25,6 +25,7 @@ import { startsFirstInMove } from '../task-rules/start-first.ts'
 import { findGraceMs } from '../task-rules/stop-timeout.ts'
 import { isDead, isDrained, shouldRun, stateOf } from '../task-rules/task-life.ts'
 import { canHalt } from '../task-rules/stops.ts'
+import { awaitsNode } from '../task-rules/shutdown.ts'
 
 /** @param hasTurn see `SlotInput.hasTurn` */
 export function slotInput(context: ModeContext, key: SlotKey, hasTurn = false): SlotInput {
@@ -81,6 +82,7 @@ function toInput(
     nodeOf,
     isDirty: (task) => isTaskDirty(service, task, nodeOf(task)),
     departureOf,
+    awaitsNode: (task) => awaitsNode(view, task, nowMs),
     // A release counts the crashes itself, and its services often wait for a migration.
     needsFreshContainer: (task) => needsFreshContainer(task) && !isBeingReleased(view, service),
     standingOf: (task) => standingOf(view, task),

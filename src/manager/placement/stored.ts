@@ -16,7 +16,8 @@ import { toHeld, toRequirement } from './requirement.ts'
 
 /** Returns true if the node is up and accepts new tasks. */
 export function takesTasks(node: Node): boolean {
-  return node.status?.state === NodeState.READY && node.spec?.availability === NodeAvailability.ACTIVE && !node.eviction
+  if (node.eviction !== undefined || node.description?.shutdown !== undefined) return false
+  return node.status?.state === NodeState.READY && node.spec?.availability === NodeAvailability.ACTIVE
 }
 
 /** The facts about a network that filters need. */

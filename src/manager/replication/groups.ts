@@ -12,6 +12,7 @@ import { hasPlugin } from '../../shared/service-spec/plugin-names.ts'
 import * as protocol from '../../shared/replication/index.ts'
 import { belongsOn } from '../placement/index.ts'
 import { volumeKeys, type ReadView } from '../store/index.ts'
+import { isAwaitedByCluster } from '../task-rules/shutdown.ts'
 import { awaitsStart } from '../volumes/failovers.ts'
 import { meetsPlacement } from '../volumes/origin.ts'
 import { nameOfNode, servicesUsing } from '../volumes/mounts.ts'
@@ -84,7 +85,8 @@ export function describeNodes(
     hostname: description?.hostname ?? id,
     zone: spec?.annotations?.labels[ZONE_LABEL] ?? description?.engine?.labels[ZONE_LABEL] ?? '',
     downForMs: downForMs(id),
-    isPaused: spec?.availability === NodeAvailability.PAUSE,
+    isPaused: spec?.availability === NodeAvailability.PAUSE || description?.shutdown !== undefined,
+    isAwaited: isAwaitedByCluster(view, id),
     get load() {
       return view.byName('volume', volumeKeys.node(id)).filter(isReplicated).length
     },

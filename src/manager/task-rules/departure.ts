@@ -4,7 +4,9 @@ import { isStoppedTask } from '../../shared/service-spec/stops.ts'
 import { belongsOn } from '../placement/index.ts'
 import type { ReadView } from '../store/index.ts'
 import { standingOf } from '../volumes/index.ts'
+import { allowsOptionalMoves, isStateless } from './movable.ts'
 import { findChosenCondition } from './servers.ts'
+import { isDisposable } from './shutdown.ts'
 import { isDrained, mayRun, stateOf } from './task-life.ts'
 import { isPaused, isUpdating } from './update-status.ts'
 
@@ -15,6 +17,8 @@ export type DepartureReason =
   | 'reboot'
   /** Its node no longer meets the service's constraints. */
   | 'constraint'
+  /** Its machine shuts down, and a move costs it nothing. */
+  | 'shutdown'
 
 /** How long the other replicas of a service wait for one that could start, but is not ready. */
 export const READY_TIMEOUT_MS = 5 * 60_000
@@ -28,6 +32,7 @@ export function findDeparture(view: ReadView, service: Service, task: Task): Dep
   if (node === undefined) return undefined
   if (isDrained(node)) return 'drain'
   if (node.eviction !== undefined && leavesForReboot(service)) return 'reboot'
+  if (leavesForShutdown(view, service, task, node)) return 'shutdown'
   // Volumes decide by themselves whether they can follow a constraint.
   return breaksConstraints(service, task, node) && standingOf(view, task) === 'free' ? 'constraint' : undefined
 }
@@ -40,6 +45,11 @@ export function findMoveLimit({ spec }: Service): number {
 /** A job may finish first. A task that nothing would replace runs until the machine stops. */
 function leavesForReboot({ jobStatus, spec }: Service): boolean {
   return jobStatus === undefined && findChosenCondition(spec) !== RestartCondition.NONE
+}
+
+function leavesForShutdown(view: ReadView, service: Service, task: Task, node: Node): boolean {
+  if (node.withdrawal?.movesTasks !== true || !isDisposable(task, node)) return false
+  return allowsOptionalMoves(view, service) && isStateless(view, service, task)
 }
 
 /**

@@ -40,6 +40,12 @@ export const EXITS_LEVEL = 12
 /** Needed to tell whether a `docker stop` has outlasted a reboot, and whether Docker would have ended it then. */
 export const BOOT_IDS_LEVEL = 12
 
+/** From this level on, the store records that a machine shuts down, and which statuses its reboot has made stale. */
+export const SHUTDOWNS_LEVEL = 12
+
+/** A node of this level counts the sockets of a task that is about to move. */
+export const SOCKET_COUNTS_LEVEL = 12
+
 /** Needed to record that a release skips its rollback, and which services the next release has to verify again. */
 export const UNVERIFIED_SERVICES_LEVEL = 12
 

@@ -54,6 +54,7 @@ export function findNodeProblems(facts: StatusFacts): readonly ProblemFinding[] 
   ]
 }
 
+const SHUT_DOWN = { reason: 'its machine was shut down', remedy: 'Start the machine' }
 const SILENT = {
   reason: 'it has stopped sending heartbeats',
   remedy: 'Check the machine, its network and essaimd on it',
@@ -83,7 +84,8 @@ function findOutage(facts: StatusFacts, node: Node): readonly ProblemFinding[] {
     const reference = toNodeReference(nodes, node)
     const demotion = manager ? `"essaim node demote ${reference}" and ` : ''
     const removal = demotion + describeRemoval(reference, facts.onlyCopies?.get(node.id) ?? [])
-    const { reason, remedy } = explainExpiry(facts, node) ?? explainStaleAddress(facts, node) ?? SILENT
+    const silence = node.description?.shutdown ? SHUT_DOWN : SILENT
+    const { reason, remedy } = explainExpiry(facts, node) ?? explainStaleAddress(facts, node) ?? silence
     return [
       createFinding('node-down', `node/${node.id}`, {
         critical: !isPlanned,

@@ -43,8 +43,10 @@ export interface NodeSummary {
   readonly zone: string
   /** Time since the leader has seen the node go down. Undefined while it is up. */
   readonly downForMs: number | undefined
-  /** Its availability is `pause`, so no task would start there. */
+  /** Its availability is `pause`, or it shuts down. So no task would start there. */
   readonly isPaused?: boolean
+  /** The whole cluster was shut down, and this node still has time to start. */
+  readonly isAwaited?: boolean
   /** Number of replicated volumes and replicas on the node. */
   readonly load: number
 }

@@ -36,6 +36,7 @@ function isSound(
 ): boolean {
   const downForMs = group.nodes.get(nodeId)?.downForMs
   if (!group.suits(nodeId)) return false
+  if (group.nodes.get(nodeId)?.isAwaited === true) return true
   if (isCurrent) return (downForMs ?? 0) <= group.options.maxLagMs
   return downForMs === undefined && observations.every(({ copies }) => !copies.get(nodeId)?.problem)
 }

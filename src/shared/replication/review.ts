@@ -141,6 +141,8 @@ function decideWithoutOwner(group: Group, observations: readonly VolumeObservati
 function findObstacle(group: Group): string {
   if (!group.options.automatic) return 'failover is manual'
   if (group.obstacle !== '') return group.obstacle
+  if (group.nodes.get(group.ownerId)?.isAwaited === true)
+    return 'the cluster was shut down, and its nodes may still boot'
   return group.awaitsStart() ? 'the failover waits for the start of its stopped services' : ''
 }
 

@@ -79,6 +79,11 @@ export class StatusReporter {
     this.#arm()
   }
 
+  /** Returns true if the task has a status that the managers have not stored yet. */
+  isPending(taskId: string): boolean {
+    return this.#kept.has(taskId)
+  }
+
   get pendingCount(): number {
     return this.#kept.size
   }

@@ -137,7 +137,7 @@ export function containerController(components: ControllerComponents, task: () =
     hasRival: () => controller.hasRival(),
     prepare: (signal) => controller.prepare(signal),
     start: (signal, progress) => controller.start(signal, progress),
-    untilListening: (signal, explain) => controller.untilListening(signal, explain),
+    untilListening: (signal, explain, sockets) => controller.untilListening(signal, explain, sockets),
     wait: (signal) => controller.wait(signal),
     shutdown: () => controller.shutdown(),
     stopIfRunning: () => controller.stopIfRunning(),
@@ -439,8 +439,8 @@ class ContainerController {
     return this.#exitOf(id, { exitCode: state.ExitCode })
   }
 
-  async untilListening(signal: AbortSignal, explain: (reason: string) => void): Promise<void> {
-    const { readyPorts, awaitedSockets = 0 } = this.#task()
+  async untilListening(signal: AbortSignal, explain: (reason: string) => void, sockets = 0): Promise<void> {
+    const { readyPorts, awaitedSockets = sockets } = this.#task()
     if (readyPorts === undefined && awaitedSockets === 0) return
     if (((await this.#existing()).State.Health?.Status ?? 'none') !== 'none') return
     const ports = readyPorts?.ports ?? []

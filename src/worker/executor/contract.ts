@@ -91,8 +91,10 @@ export interface TaskController {
    * Resolves when the started task accepts connections on one of its `readyPorts`, and immediately if it has none or
    * has a health check. Rejects like `start`. `explain` gets the reason of a long wait. See also
    * `Task.awaited_sockets`.
+   *
+   * @param sockets the number to wait for if the task has no `awaited_sockets`
    */
-  untilListening?(signal: AbortSignal, explain: (reason: string) => void): Promise<void>
+  untilListening?(signal: AbortSignal, explain: (reason: string) => void, sockets?: number): Promise<void>
   /** Resolves when the task has ended by itself. An unhealthy task is stopped, and `error` of the exit says so. */
   wait(signal: AbortSignal): Promise<Exit>
   /**

@@ -46,7 +46,7 @@ export function clusterState(items: AssignedItems, facts: NodeNetworkFacts): Clu
     ...(nodes.length > 0 && { nodes }),
     peers: [...items.peers.values()].map(toPeer),
     services: [...items.services.values()].map(toService),
-    endpoints: withFallback([...items.endpoints.values()]),
+    endpoints: withFallback(withLastResorts([...items.endpoints.values()])),
   }
 }
 
@@ -80,14 +80,30 @@ const toService = memoize((service: ServiceEndpoint): ClusterNetworkState['servi
 }))
 
 /**
+ * Lets the tasks on machines that shut down serve if their service has no others. An application may need its database
+ * to finish its last requests.
+ */
+function withLastResorts(endpoints: readonly TaskEndpoint[]): readonly TaskEndpoint[] {
+  return withSubstitutes(endpoints, ({ isLastResort }) => isLastResort === true)
+}
+
+/**
  * Lets the running tasks of a service serve while none of them is ready. The members of a cluster become healthy only
  * once they reach each other.
  */
 function withFallback(endpoints: readonly TaskEndpoint[]): readonly TaskEndpoint[] {
-  const affected = new Set(endpoints.filter(({ isRunning }) => isRunning).map(({ serviceId }) => serviceId))
+  return withSubstitutes(endpoints, ({ isRunning }) => isRunning === true)
+}
+
+/** Marks the substitutes as serving, on each network on which no task of their service is. */
+function withSubstitutes(
+  endpoints: readonly TaskEndpoint[],
+  isSubstitute: (endpoint: TaskEndpoint) => boolean,
+): readonly TaskEndpoint[] {
+  const affected = new Set(endpoints.filter(isSubstitute).map(({ serviceId }) => serviceId))
   if (affected.size === 0) return endpoints
   const served = new Set(endpoints.filter(({ serving, serviceId }) => serving && affected.has(serviceId)).map(keyOf))
-  return endpoints.map((each) => (each.isRunning && !served.has(keyOf(each)) ? { ...each, serving: true } : each))
+  return endpoints.map((each) => (isSubstitute(each) && !served.has(keyOf(each)) ? { ...each, serving: true } : each))
 }
 
 /**
@@ -217,7 +233,7 @@ export function httpAssignment(items: AssignedItems, silentNodes: ReadonlySet<st
   if (listeners === undefined) return undefined
   const endpoints = new Map(items.httpServices.keys().map((id): [string, HttpEndpoint[]] => [id, []]))
   const ingress = items.networks.values().find(({ spec }) => spec?.ingress)
-  const onIngress = [...items.endpoints.values()].filter(({ networkId }) => networkId === ingress?.id)
+  const onIngress = withLastResorts([...items.endpoints.values()].filter(({ networkId }) => networkId === ingress?.id))
   const isLeftOut = createLeftOutCheck(onIngress, silentNodes)
   for (const endpoint of onIngress)
     if (endpoint.serving && !isLeftOut(endpoint)) endpoints.get(endpoint.serviceId)?.push(toHttpEndpoint(endpoint))

@@ -194,8 +194,11 @@ export class Supervisor {
       const outcome = { ...STARTING, error, cause: { code: 'port-closed' } } as const
       reported = reported.then(() => this.#reportRun(run, ProcessPhase.STARTING, outcome))
     }
+    // The node has counted the sockets before it shut down.
+    const followsReboot = this.#process.exits[0]?.cause?.code === 'node-down'
+    const sockets = followsReboot ? this.#components.task().status?.links?.sockets : undefined
     try {
-      await this.#components.controller.untilListening?.(signal, explain)
+      await this.#components.controller.untilListening?.(signal, explain, sockets)
     } finally {
       await reported
     }

@@ -89,3 +89,19 @@ test('containers end with the machine, and start again with it as their restart 
   assert.equal((await stateOf('stopped')).Status, 'exited')
   assert.equal((await daemon.call('GET', '/containers/passing/json')).status, 404)
 })
+
+test('a container that is already stopping gets no second stop signal', async () => {
+  const readLog = async (): Promise<string> => (await daemon.call('GET', '/containers/slow/logs?stdout=1')).text
+  await run('slow', ['sh', '-c', 'trap "echo signal" TERM; echo up; while true; do sleep 0.1; done'], 'no', {
+    StopTimeout: 1,
+  })
+  await eventually('the trap', async () => (await readLog()).includes('up'))
+  const stopping = Promise.allSettled([daemon.call('POST', '/containers/slow/stop?t=600')])
+  await eventually('the first signal', async () => (await readLog()).includes('signal'))
+  systemSays('stopping')
+  assert.equal(await daemon.end(), 0)
+  await stopping
+  await daemon.start({ env })
+  assert.equal((await stateOf('slow')).Status, 'exited')
+  assert.deepEqual((await readLog()).match(/signal/g), ['signal'])
+})

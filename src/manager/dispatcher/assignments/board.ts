@@ -15,7 +15,7 @@ import {
   SUBNETS_KEY,
   overlaySubnetsOf,
   toSubnetsItem,
-  isDown,
+  concernsEndpoints,
   meshPorts,
   networksOfService,
   toPeer,
@@ -263,10 +263,10 @@ export class AssignmentBoard {
       }
     }
     this.#setManager(nodeId, node?.manager !== undefined)
-    const wasDown = isDown(this.#nodes.get(nodeId))
+    const before = this.#nodes.get(nodeId)
     if (node === undefined) this.#nodes.delete(nodeId)
     else this.#nodes.set(nodeId, node)
-    if (wasDown !== isDown(node)) this.#refreshEndpoints(nodeId, node)
+    if (concernsEndpoints(before, node)) this.#refreshEndpoints(nodeId, node)
   }
 
   #setManager(nodeId: string, manager: boolean): void {

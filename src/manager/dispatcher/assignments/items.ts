@@ -43,6 +43,7 @@ import { effectiveMode, isOfPreview } from '../../service-state.ts'
 import { withRevokedGrace } from '../../task-rules/grants.ts'
 import { findStopTimeout } from '../../task-rules/stop-timeout.ts'
 import type { ReadView } from '../../store/contract.ts'
+import { hasAnnouncedShutdown, hasStaleStatus } from '../../task-rules/shutdown.ts'
 
 /** The objects that a task needs on its node while it may run. */
 export interface TaskUses {
@@ -157,14 +158,7 @@ export function toEndpoint(
   const attachment = task.networks.find((candidate) => candidate.networkId === networkId)
   const address = attachment?.addresses[0]
   if (attachment === undefined || address === undefined) return undefined
-  const mayStart = task.desiredState === TaskState.RUNNING || task.desiredState === TaskState.COMPLETE
-  const isLeaving = task.draining || task.stop !== undefined
   const isReplaced = task.stop?.isRestart ?? (task.draining && task.drainTo === TaskState.SHUTDOWN)
-  // The requests that are still running may have to open connections to it.
-  const isStillNeeded = !ingress && task.handover?.phase === HandoverPhase.PAUSING
-  const takesTraffic = hasProcess(task.status) && mayStart && (!isLeaving || isStillNeeded)
-  const isRestarting = mayStart && !isLeaving && task.status?.process?.phase === ProcessPhase.DOWN
-  const isReady = stateOf(task) === TaskState.RUNNING
   return {
     taskId: task.id,
     networkId,
@@ -173,9 +167,7 @@ export function toEndpoint(
     address,
     name: containerName(task),
     aliases: attachment.aliases,
-    serving: takesTraffic && isReady,
-    ...(takesTraffic && !isReady && { isRunning: true }),
-    ...(isRestarting && { isRestarting }),
+    ...describeReadiness(task, node, ingress),
     ...(ingress && isReplaced && { isReplaced }),
     ...(ingress && { version: toVersion(task) }),
     ...(!ingress && isIdle(task) && { isIdle: true }),
@@ -184,6 +176,26 @@ export function toEndpoint(
     ...markConfined(task.serviceAnnotations?.labels),
     otherSubnets: ingress ? otherSubnetsOf(task, networkId) : [],
   }
+}
+
+function describeReadiness(
+  task: Task,
+  node: Node | undefined,
+  ingress: boolean,
+): Pick<TaskEndpoint, 'serving' | 'isRunning' | 'isRestarting' | 'isLastResort'> {
+  const mayStart = task.desiredState === TaskState.RUNNING || task.desiredState === TaskState.COMPLETE
+  const isLeaving = task.draining || task.stop !== undefined
+  // The requests that are still running may have to open connections to it.
+  const isStillNeeded = !ingress && task.handover?.phase === HandoverPhase.PAUSING
+  if (!mayStart || (isLeaving && !isStillNeeded)) return { serving: false }
+  if (!hasProcess(task.status) || hasStaleStatus(task, node)) {
+    const isRestarting = !isLeaving && task.status?.process?.phase === ProcessPhase.DOWN
+    return { serving: false, ...(isRestarting && { isRestarting }) }
+  }
+  if (stateOf(task) !== TaskState.RUNNING) return { serving: false, isRunning: true }
+  // Standalone containers cannot stand in for each other.
+  const isWithdrawn = hasAnnouncedShutdown(node) && task.serviceId !== ''
+  return isWithdrawn ? { serving: false, isLastResort: true } : { serving: true }
 }
 
 /**
@@ -268,11 +280,21 @@ export function isDown(node: Node | undefined): boolean {
   return node?.status?.state === NodeState.DOWN
 }
 
+/** Returns true if a change of a node affects the endpoints of its tasks. */
+export function concernsEndpoints(before: Node | undefined, after: Node | undefined): boolean {
+  return (
+    isDown(before) !== isDown(after) ||
+    hasAnnouncedShutdown(before) !== hasAnnouncedShutdown(after) ||
+    !isDeepStrictEqual(before?.description?.staleTasks, after?.description?.staleTasks)
+  )
+}
+
 export function sameEndpoint(a: TaskEndpoint | undefined, b: TaskEndpoint | undefined): boolean {
   if (a === undefined || b === undefined) return a === b
   return (
     a.serving === b.serving &&
     a.isRunning === b.isRunning &&
+    a.isLastResort === b.isLastResort &&
     a.isRestarting === b.isRestarting &&
     a.isReplaced === b.isReplaced &&
     a.address === b.address &&

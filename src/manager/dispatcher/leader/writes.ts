@@ -10,7 +10,7 @@ import {
   type NodeCondition,
   type ProcessStatus,
 } from '../../../../proto/gen/objects.ts'
-import { BOOT_IDS_LEVEL } from '../../../shared/base/feature-level.ts'
+import { BOOT_IDS_LEVEL, SHUTDOWNS_LEVEL } from '../../../shared/base/feature-level.ts'
 import { compareStatuses, isFinal } from '../../../shared/service-spec/process.ts'
 import { recordLocalOrder } from '../../task-rules/stops.ts'
 import { isDead, shouldRun } from '../../task-rules/task-life.ts'
@@ -128,12 +128,17 @@ export function writeNode(view: WriteView, nodeId: string, write: NodeWrite, now
   const { staleManagerAddress, ...informed } = node
   const hasFoundManager = write.state === NodeState.READY && staleManagerAddress !== undefined
   if (sameStatus && sameDescription(description, node.description) && !hasFoundManager) return
-  view.update('node', { ...(hasFoundManager ? informed : node), status, description })
+  const withdrawal = description?.shutdown && node.withdrawal
+  view.update('node', { ...(hasFoundManager ? informed : node), status, description, withdrawal })
 }
 
 function toStoredDescription(view: WriteView, description: NodeDescription): NodeDescription {
-  const storesBootId = (view.cluster()?.featureLevel ?? 0) >= BOOT_IDS_LEVEL
-  return storesBootId || description.bootId === undefined ? description : { ...description, bootId: undefined }
+  const level = view.cluster()?.featureLevel ?? 0
+  return {
+    ...description,
+    ...(level < BOOT_IDS_LEVEL && { bootId: undefined }),
+    ...(level < SHUTDOWNS_LEVEL && { shutdown: undefined, staleTasks: undefined }),
+  }
 }
 
 export function sameConditions(a: readonly NodeCondition[], b: readonly NodeCondition[] = []): boolean {

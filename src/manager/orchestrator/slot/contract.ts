@@ -23,6 +23,8 @@ export interface SlotInput {
   isDirty(task: Task): boolean
   /** Returns why the task must leave its node, or undefined if it may stay. */
   departureOf(task: Task): DepartureReason | undefined
+  /** Returns true if the task stays while its node is down, because that machine was shut down and should return. */
+  awaitsNode?(task: Task): boolean
   /** Returns true if the task keeps failing on its node, and a new one may do better. */
   needsFreshContainer?(task: Task): boolean
   standingOf(task: Task): VolumeStanding

@@ -9,6 +9,7 @@ import { RestartCondition, TaskState, type Task } from '../../../../proto/gen/ob
 import { findRestartCondition } from '../../../shared/service-spec/process.ts'
 import { countLostNodes, lostNodesDelayMs, restartDelayMs, shouldRestart } from '../../task-rules/restart.ts'
 import { findRevivable } from '../../task-rules/revival.ts'
+import { hasAnnouncedShutdown, mayBeRebooting } from '../../task-rules/shutdown.ts'
 import { createdAtMs, hasNodeFault, isBlockedByNode, isLost, isStuck } from '../../task-rules/task-life.ts'
 import { isUnplaced, newestFirst, stateOf } from '../../task-rules/task-life.ts'
 import { stopStep, type StoreStep } from '../steps.ts'
@@ -54,11 +55,13 @@ export function decideSlot(input: SlotInput): SlotDecision {
   const decision = decideState(findState(input, roles), input, roles)
   const steps = [...listHalts(input, roles), ...listEnds(input, roles), ...decision.steps]
   assertInvariants(input, steps)
+  const awaitsNode = roles.fit.some((task) => isLost(input.nodeOf(task)) && input.awaitsNode?.(task) === true)
+  const recheckAtMs = awaitsNode ? input.nowMs + RECHECK_MS : undefined
   return {
     ...decision,
     steps,
     lostIds: roles.lost.map(({ id }) => id),
-    wakeAtMs: earliest(decision.wakeAtMs, ...roles.held.map(({ startAfterMs }) => startAfterMs)),
+    wakeAtMs: earliest(decision.wakeAtMs, recheckAtMs, ...roles.held.map(({ startAfterMs }) => startAfterMs)),
     // An update would discard the files of the stopped container, so it waits for the start.
     ...(input.stop && { outdated: false, incomingId: undefined, usesLimit: false }),
   }
@@ -148,7 +151,8 @@ function decideQueued(task: Task, input: SlotInput): SlotDecision {
 function decideReplacing(cause: Task, input: SlotInput, roles: Roles): SlotDecision {
   // The delays slow down repeated failures. They do not apply if the task has an old spec.
   const isCurrent = !input.isDirty(cause)
-  const lostNodes = isCurrent && roles.lost.includes(cause) ? countLostNodes(cause, input.nowMs) : 0
+  const hasNodeFailed = roles.lost.includes(cause) && !hasAnnouncedShutdown(input.nodeOf(cause))
+  const lostNodes = isCurrent && hasNodeFailed ? countLostNodes(cause, input.nowMs) : 0
   const delayMs = isCurrent && roles.failed.includes(cause) ? restartDelayMs(cause) : lostNodesDelayMs(lostNodes)
   const create = createReplacement(input, { cause: isCurrent ? cause : undefined, delayMs, lostNodes })
   const counts = roles.leaving
@@ -221,7 +225,10 @@ function decideLimit(
   { fit, leaving }: Roles,
 ): { readonly usesLimit: boolean; readonly wakeAtMs: number | undefined } {
   const free = { usesLimit: false, wakeAtMs: undefined }
-  if (input.job || stateOf(task) === TaskState.RUNNING) return free
+  if (input.job) return free
+  // The task still looks ready, but gets no traffic.
+  if (mayBeRebooting(input.nodeOf(task), input.nowMs)) return { usesLimit: true, wakeAtMs: input.nowMs + RECHECK_MS }
+  if (stateOf(task) === TaskState.RUNNING) return free
   const deadlineMs = findReadyDeadlineMs(task, input)
   if (deadlineMs <= input.nowMs || (!isUnplaced(task) && isLost(input.nodeOf(task)))) return free
   if (!isStuck(task)) return { usesLimit: true, wakeAtMs: earliest(deadlineMs) }

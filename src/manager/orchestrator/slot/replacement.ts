@@ -3,7 +3,16 @@ import { TaskState, type Task } from '../../../../proto/gen/objects.ts'
 import { isServer } from '../../../shared/service-spec/process.ts'
 import { countKills, findPredecessor } from '../../task-rules/predecessor.ts'
 import { hasHadItsRun, shouldRestart } from '../../task-rules/restart.ts'
-import { isDead, isLost, isServing, isUnplaced, shouldRun, stateOf } from '../../task-rules/task-life.ts'
+import { hasAnnouncedShutdown } from '../../task-rules/shutdown.ts'
+import {
+  hasEndedWithNode,
+  isDead,
+  isLost,
+  isServing,
+  isUnplaced,
+  shouldRun,
+  stateOf,
+} from '../../task-rules/task-life.ts'
 import type { CreateStep, SlotInput } from './contract.ts'
 import { isReady, mayReturn, type Roles } from './roles.ts'
 import { isInTheWay } from './waits.ts'
@@ -67,11 +76,23 @@ export function createReplacement(input: SlotInput, { cause, delayMs = 0, lostNo
   const made = input.make(desiredState, delayMs > 0 ? nowMs + delayMs : 0, lostNodes)
   // A series of tasks that keep failing has one deadline.
   const inheritedMs = cause !== undefined && stateOf(cause) !== TaskState.RUNNING ? cause.unreadySinceMs : undefined
-  const task = { ...made, unreadySinceMs: inheritedMs ?? nowMs, ...(hasNoNode(input) && { hadNoNode: true }) }
+  const awaitedSockets = cause && findSocketsAtShutdown(cause, input)
+  const task = {
+    ...made,
+    unreadySinceMs: inheritedMs ?? nowMs,
+    ...(awaitedSockets && { awaitedSockets }),
+    ...(hasNoNode(input) && { hadNoNode: true }),
+  }
   const replaced = findPredecessor(tasks)
   if (replaced === undefined) return { type: 'create', task }
   const predecessor = { ...replaced, overlaps: startFirst, ...(cause && countKills(cause)) }
   return { type: 'create', task: { ...task, predecessor } }
+}
+
+/** A node counts the sockets of its tasks before it shuts down. Their successors are ready when they have as many. */
+function findSocketsAtShutdown(task: Task, { job, nodeOf }: SlotInput): number | undefined {
+  const endsWithMachine = hasAnnouncedShutdown(nodeOf(task)) || hasEndedWithNode(task)
+  return endsWithMachine && !job ? (task.status?.links?.sockets ?? task.awaitedSockets) : undefined
 }
 
 function mustWait(input: SlotInput): boolean {

@@ -1,6 +1,7 @@
 /** Gives each task of a slot that is meant to run exactly one role. The rest of the decision starts from these. */
 import { TaskState, type Task } from '../../../../proto/gen/objects.ts'
 import { isFinished } from '../../../shared/service-spec/process.ts'
+import { hasAnnouncedShutdown, hasStaleStatus } from '../../task-rules/shutdown.ts'
 import { canHalt } from '../../task-rules/stops.ts'
 import {
   createdAtMs,
@@ -58,6 +59,7 @@ function chooseRole(task: Task, input: SlotInput): OwnRole {
   if (isLost(node) && isSuperseded(task, input)) return 'lost'
   // A stopped replica does not need its node to be up, and would lose its files on another one.
   if (stop !== undefined && node !== undefined && !isDrained(node)) return 'fit'
+  if (isLost(node) && input.awaitsNode?.(task) === true) return 'fit'
   // The replacement of an anchored task could run only on the same node, which may only be cut off.
   if (isLost(node) && standing !== 'anchored') return 'lost'
   if (needsFreshContainer?.(task) === true) return 'evicted'
@@ -89,7 +91,9 @@ function isSuperseded(task: Task, { tasks, standingOf }: SlotInput): boolean {
 
 /** Returns true if the task gets traffic, and nothing has told it to stop. */
 export function isReady(task: Task, { nodeOf }: Pick<SlotInput, 'nodeOf'>): boolean {
-  return stateOf(task) === TaskState.RUNNING && shouldRun(task) && task.stop === undefined && !isLost(nodeOf(task))
+  const node = nodeOf(task)
+  if (isLost(node) || hasAnnouncedShutdown(node) || hasStaleStatus(task, node)) return false
+  return stateOf(task) === TaskState.RUNNING && shouldRun(task) && task.stop === undefined
 }
 
 /** Returns true if the task is on a node that is down, and would simply continue if that node returned. */

@@ -5,6 +5,7 @@
  * old task stops when the new one is ready.
  */
 import { TaskState, type Task } from '../../../../proto/gen/objects.ts'
+import { SOCKET_COUNTS_LEVEL } from '../../../shared/base/feature-level.ts'
 import { isHeldBack } from '../../../shared/service-spec/databases.ts'
 import { hasProcess } from '../../../shared/service-spec/process.ts'
 import { isStoppedTask } from '../../../shared/service-spec/stops.ts'
@@ -16,8 +17,10 @@ import type { SlotInput } from './contract.ts'
 import { isReady, mayReturn } from './roles.ts'
 import { findExitDeadlineMs, findReadyDeadlineMs, isInTheWay } from './waits.ts'
 
-/** A node counts the sockets of a task within a second. One that runs an earlier version never does. */
-const SOCKET_COUNT_TIMEOUT_MS = 3_000
+/** A node counts the sockets of a task within a second, but an election can delay the request and the response. */
+const SOCKET_COUNT_TIMEOUT_MS = 15_000
+/** A node of an earlier version counts them only for some tasks, and never on request. */
+const EARLIER_NODE_TIMEOUT_MS = 3_000
 
 interface Progress {
   readonly steps: readonly StoreStep[]
@@ -26,7 +29,8 @@ interface Progress {
 
 /** @param outgoing the other tasks of the slot that still work */
 export function decideSuccession(input: SlotInput, kept: Task, outgoing: readonly Task[]): Progress {
-  const countDeadlineMs = createdAtMs(kept) + SOCKET_COUNT_TIMEOUT_MS
+  const canCount = outgoing.some((old) => (input.nodeOf(old)?.description?.featureLevel ?? 0) >= SOCKET_COUNTS_LEVEL)
+  const countDeadlineMs = createdAtMs(kept) + (canCount ? SOCKET_COUNT_TIMEOUT_MS : EARLIER_NODE_TIMEOUT_MS)
   const lacksCount = (old: Task): boolean =>
     old.reportsSockets === true && old.status?.links?.sockets === undefined && isReady(old, input)
   if (input.nowMs < countDeadlineMs && outgoing.some(lacksCount)) return { steps: [], wakeAtMs: countDeadlineMs }
@@ -93,6 +97,8 @@ function mayMakeRoom(old: Task, kept: Task, input: SlotInput): boolean {
   if (kept.nodeId !== '' && kept.nodeId !== old.nodeId) return false
   const node = nodeOf(old)
   if (node === undefined) return true
+  // Its machine stops it, and may start it again.
+  if (departureOf(old) === 'shutdown') return false
   // A task with nowhere to go stops. During an election, however, nodes refuse tasks only for a moment.
   if (departureOf(old) !== undefined) return !isReady(old, input) || !expectsRoom(kept)
   if (kept.volumeNodeId !== '' && kept.volumeNodeId !== old.nodeId) return false

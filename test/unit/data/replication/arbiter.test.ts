@@ -229,6 +229,15 @@ test('a replica on a paused node does not take over, because the task could not 
   assert.equal(scene.loseOwner({ b: {} }), undefined)
 })
 
+test('no replica takes over while the owner may still boot after a shutdown of the cluster', () => {
+  const scene = protect()
+  scene.set('a', { isAwaited: true })
+  assert.equal(scene.loseOwner({ b: {} }), undefined)
+  assert.match(scene.record!.notice, /the cluster was shut down/)
+  scene.set('a', { isAwaited: false })
+  assert.equal(scene.loseOwner({ b: {} })?.nodeId, 'b')
+})
+
 test('a takeover after a clean shutdown says that nothing is lost', () => {
   const scene = protect()
   const start = scene.loseOwner({ b: { ageMs: -1, closedVersion: scene.record!.version } })

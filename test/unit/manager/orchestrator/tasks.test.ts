@@ -264,6 +264,12 @@ for (const [name, input, expected] of drains) {
   })
 }
 
+test('a drain gives the nodes new time after an election', () => {
+  const nowMs = NOW_MS + 3_000
+  const decision = decideDrain({ task: leaving, nodeLost: false, programmed: false, leaderSinceMs: nowMs, nowMs })
+  assert.deepEqual(decision, { steps: [], wakeAtMs: nowMs + 5_000 })
+})
+
 test('a node that has become smaller loses the tasks whose reservations no longer fit', () => {
   const hungry = (id: string, memoryBytes: number, state: TaskState = RUNNING): Task =>
     task(id, state, { spec: { resources: { reservations: { memoryBytes } } } })

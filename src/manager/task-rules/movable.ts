@@ -1,0 +1,37 @@
+/** Decides which tasks may move although nobody has asked for it: for memory, for spread, or at a shutdown. Pure. */
+import { MountType, PublishMode, RestartCondition, type Service, type Task } from '../../../proto/gen/objects.ts'
+import type { ReadView } from '../store/index.ts'
+import { resolvePath } from '../../shared/base/clean-path.ts'
+import { isTimeZonePath } from '../../shared/volumes/harmless-mounts.ts'
+import { isOnHostNetwork } from '../http-services.ts'
+import { containerOf, effectiveMode, isBeingReleased, TASK_MOVE_LABEL } from '../service-state.ts'
+import { isPaused, isUpdating } from './update-status.ts'
+import { keepsData, runsDatabase } from '../volumes/index.ts'
+import { findChosenCondition } from './servers.ts'
+
+export function allowsOptionalMoves(view: ReadView, service: Service): boolean {
+  if (effectiveMode(service)?.$case !== 'replicated') return false
+  if (service.spec?.annotations?.labels[TASK_MOVE_LABEL] === 'never') return false
+  // With `on-failure`, the task may be a batch that runs to its end, and would begin again.
+  if ((findChosenCondition(service.spec) ?? RestartCondition.ANY) !== RestartCondition.ANY) return false
+  if (isUpdating(service) || isPaused(service) || isBeingReleased(view, service)) return false
+  return !usesItsHost(view, service)
+}
+
+/** A read-only volume keeps its task in place too, because other nodes do not have its files. */
+export function isStateless(view: ReadView, service: Service, task: Task): boolean {
+  const mounts = containerOf(service.spec)?.mounts ?? []
+  const writes = mounts.some(({ type, readOnly }) => !readOnly && type === MountType.VOLUME)
+  const targets = new Set(mounts.map(({ target }) => resolvePath('/', target)))
+  const imageVolumes = task.status?.container?.imageVolumes?.split(',') ?? []
+  const hasAnonymousVolume = imageVolumes.some((path) => !targets.has(resolvePath('/', path)))
+  return !writes && !hasAnonymousVolume && !keepsData(service) && !runsDatabase(view, service)
+}
+
+/** Clients reach such a task at its node's address, or it reads files that may differ on other nodes. */
+function usesItsHost(view: ReadView, service: Service): boolean {
+  const hasHostPort = service.spec?.endpoint?.ports.some(({ mode }) => mode === PublishMode.HOST) === true
+  const binds = containerOf(service.spec)?.mounts.filter(({ type }) => type === MountType.BIND) ?? []
+  const hasBindMount = binds.some(({ source, readOnly }) => !readOnly || !isTimeZonePath(source))
+  return hasHostPort || hasBindMount || isOnHostNetwork(service, view)
+}
