@@ -30,6 +30,7 @@ export const AREAS: Readonly<Record<string, Area>> = {
   moves: {
     sources: [
       'manager/orchestrator/{moves,reservation-enforcer}.ts',
+      'manager/task-rules/movable.ts',
       'manager/{task-rules/departure,placement/spread}.ts',
       'manager/volumes/{moves,leaving,standing}.ts',
     ],
