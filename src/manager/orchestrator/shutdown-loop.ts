@@ -5,7 +5,7 @@
 import type { Node } from '../../../proto/gen/objects.ts'
 import { RoundLoop, type Cleanup } from '../round-loop.ts'
 import type { ReadView, WriteView } from '../store/index.ts'
-import { hasAnnouncedShutdown, mayBeRebooting } from '../task-rules/shutdown.ts'
+import { hasAnnouncedShutdown, isAwaitedByCluster, mayBeRebooting } from '../task-rules/shutdown.ts'
 import { isLost } from '../task-rules/task-life.ts'
 import type { DrainTracker } from './drain.ts'
 import type { LoopComponents } from './service-loop.ts'
@@ -98,7 +98,9 @@ export class ShutdownLoop extends RoundLoop {
     view.update('node', { ...node, withdrawal: { atMs: nowMs, movesTasks: isAlone && !endsCluster } })
     if (!endsCluster) return
     // The nodes that shut down from now on may find no leader to tell.
-    const awaited = nodes.filter((each) => !isLost(each) || mayBeRebooting(each, nowMs)).map(({ id }) => id)
+    const isExpected = (each: Node): boolean =>
+      !isLost(each) || mayBeRebooting(each, nowMs) || isAwaitedByCluster(view, each.id)
+    const awaited = nodes.filter(isExpected).map(({ id }) => id)
     writeAwaitedNodes(view, awaited)
     this.#startDeadlineMs = clock.monotonicMs() + CLUSTER_START_TIMEOUT_MS
   }

@@ -27,6 +27,12 @@ export function hasStaleStatus({ id }: Task, node: Node | undefined): boolean {
   return node?.description?.staleTasks?.ids.includes(id) === true
 }
 
+/** Returns true if a recent shutdown keeps traffic away from the task, whatever its status says. */
+export function isAwayForReboot(task: Task, node: Node | undefined, nowMs: number): boolean {
+  if (mayBeRebooting(node, nowMs)) return true
+  return hasStaleStatus(task, node) && nowMs - (node?.withdrawal?.atMs ?? -Infinity) < RETURN_TIMEOUT_MS
+}
+
 /** Returns true if the whole cluster was shut down, and the node still has time to start. */
 export function isAwaitedByCluster(view: ReadView, nodeId: string): boolean {
   return view.cluster()?.shutdown?.awaitedNodeIds.includes(nodeId) === true

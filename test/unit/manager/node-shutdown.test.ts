@@ -1,7 +1,14 @@
 /** Machines of a simulated cluster shut down and return. The managers and agents are the real ones. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Maintenance, NodeAvailability, NodeState, UpdateOrder } from '../../../proto/gen/objects.ts'
+import {
+  Maintenance,
+  NodeAvailability,
+  NodeState,
+  UpdateOrder,
+  type NodeDescription,
+} from '../../../proto/gen/objects.ts'
+import { writeNode } from '../../../src/manager/dispatcher/leader/writes.ts'
 import { describeNodes } from '../../../src/manager/replication/groups.ts'
 import { SHUTDOWNS_LEVEL } from '../../../src/shared/base/feature-level.ts'
 import { SimWorker } from '../../sim/cluster-worker.ts'
@@ -138,6 +145,68 @@ test('a drain takes no further replica while one waits for its machine', async (
   await scene.boot('w1')
   await scene.run(10_000)
   assert.equal(scene.machine('w2').running().length, 0)
+})
+
+test('a drain takes no further replica while one on a rebooted machine only looks ready', async () => {
+  const scene = await ShutdownScene.with({ uploads: { replicas: 3 } })
+  scene.writeFiles('shop_uploads')
+  await scene.shutDown('w1')
+  await scene.cluster.respecify('w2', { availability: NodeAvailability.DRAIN })
+  await scene.run(10_000)
+  const counts = new Set<number>()
+  scene.cluster.clock.every(5, () => counts.add(scene.running().length))
+  scene.machine('w1').exitReportMs = 3_000
+  await scene.boot('w1')
+  await scene.run(15_000)
+  assert.equal(Math.min(...counts), 2)
+  assert.deepEqual(scene.machine('w2').running(), [])
+})
+
+test('a drained task keeps serving if its successor becomes ready on a machine that shuts down', async () => {
+  const scene = await ShutdownScene.with({ other: {} })
+  const passChecks = (): void => {
+    for (const { worker, taskId } of scene.running('shop_web')) worker.containers.setHealth(taskId, 'healthy')
+  }
+  const release = await scene.begin({ services: { web: { port: 8080, hasCheck: true } } })
+  await scene.run(3_000)
+  passChecks()
+  await scene.end(release)
+  const old = scene.running('shop_web')[0]!
+  await scene.cluster.respecify(old.worker.nodeId, { availability: NodeAvailability.DRAIN })
+  await scene.run(3_000)
+  const successor = scene.running('shop_web').find(({ taskId }) => taskId !== old.taskId)!
+  scene.writeFiles('shop_web')
+  scene.cluster.clock.after(500, passChecks)
+  await scene.shutDown(successor.worker.nodeId)
+  await scene.run(10_000)
+  assert.deepEqual(scene.listRunningIds('shop_web'), [old.taskId])
+  await scene.boot(successor.worker.nodeId)
+  await scene.run(3_000)
+  assert.ok(scene.listRunningIds('shop_web').includes(old.taskId))
+  passChecks()
+  await scene.run(5_000)
+  assert.deepEqual(scene.listRunningIds('shop_web'), [successor.taskId])
+})
+
+test('a node that keeps claiming to reboot cannot hold up a drain, or withdraw the tasks of others', async () => {
+  const scene = await ShutdownScene.with({ web: PINNED })
+  const ids = scene.listRunningIds()
+  const [bystander = ''] = scene.machine('w3').running()
+  const { description } = scene.view.get('node', 'w1')!
+  const claim = async (lie: Partial<NodeDescription>): Promise<void> => {
+    const write = { description: { ...description!, ...lie } }
+    await scene.write((view) => writeNode(view, 'w1', write, scene.cluster.clock.wallMs()))
+    await scene.run(20_000)
+    assert.ok(scene.listTargets('w3').includes(bystander))
+  }
+  await claim({ shutdown: { disposableTaskIds: ids } })
+  await scene.cluster.respecify('w2', { availability: NodeAvailability.DRAIN })
+  assert.equal(scene.machine('w2').running().length, 1)
+  for (let round = 0; round < 2; round += 1) {
+    await claim({ staleTasks: { ids } })
+    await claim({ shutdown: { disposableTaskIds: ids } })
+  }
+  assert.deepEqual(scene.machine('w2').running(), [])
 })
 
 for (const end of ['shutDown', 'cutPower'] as const)
@@ -277,4 +346,19 @@ test('a machine that does not return after a shutdown of the cluster loses its t
   await scene.boot('m1', 'm2', 'm3')
   await scene.run(140_000)
   assert.equal(scene.running().length, 3)
+})
+
+test('a machine that still boots keeps its files if the managers reboot once more', async () => {
+  const scene = await ShutdownScene.with({ uploads: { replicas: 3 } })
+  scene.writeFiles('shop_uploads')
+  const before = scene.listRunningIds()
+  for (const id of ['m1', 'm2', 'm3', 'w1']) await scene.shutDown(id)
+  await scene.boot('m1', 'm2', 'm3')
+  await scene.run(40_000)
+  for (const id of ['m1', 'm2', 'm3']) await scene.shutDown(id)
+  await scene.boot('m1', 'm2', 'm3')
+  await scene.run(20_000)
+  await scene.boot('w1')
+  await scene.run(10_000)
+  assert.deepEqual(scene.listRunningIds(), before)
 })

@@ -128,7 +128,8 @@ export function writeNode(view: WriteView, nodeId: string, write: NodeWrite, now
   const { staleManagerAddress, ...informed } = node
   const hasFoundManager = write.state === NodeState.READY && staleManagerAddress !== undefined
   if (sameStatus && sameDescription(description, node.description) && !hasFoundManager) return
-  const withdrawal = description?.shutdown && node.withdrawal
+  // Both phases of a reboot share one deadline. Otherwise a node could hold up drains by alternating between them.
+  const withdrawal = (description?.shutdown ?? description?.staleTasks) && node.withdrawal
   view.update('node', { ...(hasFoundManager ? informed : node), status, description, withdrawal })
 }
 

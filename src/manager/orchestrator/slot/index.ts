@@ -9,7 +9,7 @@ import { RestartCondition, TaskState, type Task } from '../../../../proto/gen/ob
 import { findRestartCondition } from '../../../shared/service-spec/process.ts'
 import { countLostNodes, lostNodesDelayMs, restartDelayMs, shouldRestart } from '../../task-rules/restart.ts'
 import { findRevivable } from '../../task-rules/revival.ts'
-import { hasAnnouncedShutdown, mayBeRebooting } from '../../task-rules/shutdown.ts'
+import { hasAnnouncedShutdown, isAwayForReboot } from '../../task-rules/shutdown.ts'
 import { createdAtMs, hasNodeFault, isBlockedByNode, isLost, isStuck } from '../../task-rules/task-life.ts'
 import { isUnplaced, newestFirst, stateOf } from '../../task-rules/task-life.ts'
 import { stopStep, type StoreStep } from '../steps.ts'
@@ -227,7 +227,8 @@ function decideLimit(
   const free = { usesLimit: false, wakeAtMs: undefined }
   if (input.job) return free
   // The task still looks ready, but gets no traffic.
-  if (mayBeRebooting(input.nodeOf(task), input.nowMs)) return { usesLimit: true, wakeAtMs: input.nowMs + RECHECK_MS }
+  if (isAwayForReboot(task, input.nodeOf(task), input.nowMs))
+    return { usesLimit: true, wakeAtMs: input.nowMs + RECHECK_MS }
   if (stateOf(task) === TaskState.RUNNING) return free
   const deadlineMs = findReadyDeadlineMs(task, input)
   if (deadlineMs <= input.nowMs || (!isUnplaced(task) && isLost(input.nodeOf(task)))) return free

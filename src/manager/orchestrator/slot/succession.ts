@@ -10,6 +10,7 @@ import { isHeldBack } from '../../../shared/service-spec/databases.ts'
 import { hasProcess } from '../../../shared/service-spec/process.ts'
 import { isStoppedTask } from '../../../shared/service-spec/stops.ts'
 import { belongsOn } from '../../placement/index.ts'
+import { isAwayForReboot } from '../../task-rules/shutdown.ts'
 import { createdAtMs, isBlockedByNode, isDrained, isStuck } from '../../task-rules/task-life.ts'
 import { isUnplaced, newestFirst, shouldRun, stateOf } from '../../task-rules/task-life.ts'
 import { stopStep, type StoreStep } from '../steps.ts'
@@ -62,6 +63,8 @@ function mayRetire(old: Task, kept: Task, input: SlotInput): boolean {
   // The move of its volumes says when it stops.
   if (standing === 'moving') return false
   if (isOverdue(old, kept, input)) return true
+  // The new task cannot take over, even if it looks ready.
+  if (isReady(old, input) && isAwayForReboot(kept, input.nodeOf(kept), input.nowMs)) return false
   // The old task keeps serving, unless it holds the only room on a node that works.
   if (hasProcess(old.status) && isBlockedByNode(kept, input.nodeOf(kept)))
     return !input.fitsElsewhere(kept) && input.fitsElsewhere(kept, old)
