@@ -44,6 +44,9 @@ find_obstacle() {
 
 obstacle=$(find_obstacle)
 if [ -z "$obstacle" ]; then
+  # Both kinds of nodes have the same addresses (quickstart/hosts.ts). Docker's bridges are called br-ID.
+  [[ $(ip route show 198.18.55.0/24 2>/dev/null) != *' dev br-'* ]] ||
+    fail 'a user has started a cluster in Docker on this machine: run this as that user, without sudo'
   source deploy/quickstart/namespaces.sh
 else
   [ ! -e /var/lib/essaim-quickstart ] || fail 'root has started a cluster on this machine: use sudo'

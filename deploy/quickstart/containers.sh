@@ -41,17 +41,18 @@ find_engine() {
 # list KIND [FLAG...]: prints the ids of the quick start's objects of that kind.
 list() { docker "$1" ls --quiet --filter "label=$label" "${@:2}"; }
 
-stop_dashboard() {
+stop_dashboards() {
   local pid
-  [ -e "$state/dashboard.pid" ] || return 0
-  pid=$(cat "$state/dashboard.pid")
-  # After a reboot, another process may have that id.
-  case $(ps -ww -p "$pid" -o command= || true) in *essaim-quickstart/client/*dashboard) kill "$pid" ;; esac
+  [ -e "$state/dashboard.pids" ] || return 0
+  while read -r pid; do
+    # After a reboot, another process may have that id.
+    case $(ps -ww -p "$pid" -o command= || true) in *essaim-quickstart/client/*dashboard) kill "$pid" ;; esac
+  done <"$state/dashboard.pids"
 }
 
 remove_nodes() {
   local ids id
-  stop_dashboard
+  stop_dashboards
   ids=$(list container --all)
   for id in $ids; do docker rm --force --volumes "$id" >/dev/null; done
   ids=$(list volume)
@@ -85,11 +86,19 @@ run() {
     remove_nodes
     docker image prune --all --force --filter "label=$label" >/dev/null
     step 'the cluster is removed'
+    [ -z "${ESSAIM_QUICKSTART_ENGINE:-}" ] || step 'docker still points at it in this terminal: open a new one'
     return
   fi
-  if [ ! -e "$state/finished" ]; then
+  # In an assignment, a failed request stops the script. Inside a test, it would count as an empty list.
+  local containers volumes
+  if [ -e "$state/finished" ]; then
+    containers=$(list container --all)
+    [ -n "$containers" ] ||
+      fail "the Docker at $DOCKER_HOST does not have the nodes. Switch to the one that has them ('docker context use'), or delete what remains: deploy/quickstart.sh down"
+  else
     [ "$1" = up ] || [ "$1" = bare ] || fail 'the cluster is not running: deploy/quickstart.sh'
-    [ -e "$state" ] || [ -z "$(list volume)" ] ||
+    volumes=$(list volume)
+    [ -e "$state" ] || [ -z "$volumes" ] ||
       fail "Docker has the data of a quick start whose keys are not in $state. To delete it: deploy/quickstart.sh down"
     remove_nodes
     build

@@ -6,7 +6,7 @@
  * host. Therefore the Engine API demands a client certificate.
  */
 import { spawn } from 'node:child_process'
-import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { appendFileSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import type { RequestOptions } from 'node:https'
 import { join } from 'node:path'
 import type { Finding } from '../../src/machines/preflight/index.ts'
@@ -143,6 +143,6 @@ export class ContainerHosts implements Hosts {
   spawnDashboard([program, ...args]: Command): void {
     const dashboard = spawn(program, args, { detached: true, stdio: 'ignore' })
     dashboard.unref()
-    writeFileSync(join(this.stateDir, 'dashboard.pid'), String(dashboard.pid))
+    appendFileSync(join(this.stateDir, 'dashboard.pids'), `${String(dashboard.pid)}\n`)
   }
 }

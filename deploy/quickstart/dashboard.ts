@@ -3,18 +3,18 @@ import { execFileSync } from 'node:child_process'
 import { closeSync, constants, openSync, readFileSync, rmSync, writeFileSync, writeSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
-import type { Command, Hosts } from './hosts.ts'
+import type { Hosts, Node } from './hosts.ts'
+import { clientOf } from './nodes.ts'
 
 const LINK_DEADLINE_MS = 60_000
 
 /**
  * Returns a new one-time link. Starts the command if it is not running.
- *
- * @param essaim the client, pointed at a manager
+ * A command knows only one manager, which the user may switch off. So each manager gets its own.
  */
-export async function requestLink(hosts: Hosts, essaim: Command): Promise<string> {
-  const keys = join(hosts.stateDir, 'dashboard.in')
-  const output = join(hosts.stateDir, 'dashboard.out')
+export async function requestLink(hosts: Hosts, manager: Node): Promise<string> {
+  const keys = join(hosts.stateDir, `dashboard-${manager.name}.in`)
+  const output = join(hosts.stateDir, `dashboard-${manager.name}.out`)
   // A link gives the privileges of root. The command appends, so this also removes the earlier links.
   writeFileSync(output, '', { mode: 0o600 })
   if (!pressEnter(keys)) {
@@ -22,7 +22,7 @@ export async function requestLink(hosts: Hosts, essaim: Command): Promise<string
     execFileSync('mkfifo', ['-m', '600', keys])
     // The command also holds the pipe's other end, so that its input never ends.
     const script = 'keys=$1 output=$2; shift 2; exec "$@" dashboard <>"$keys" >>"$output" 2>&1'
-    hosts.spawnDashboard(['sh', '-c', script, 'sh', keys, output, ...essaim])
+    hosts.spawnDashboard(['sh', '-c', script, 'sh', keys, output, ...clientOf(hosts, manager)])
   }
   const deadline = performance.now() + LINK_DEADLINE_MS
   while (performance.now() < deadline) {

@@ -2,7 +2,7 @@
 import { execFile } from 'node:child_process'
 import { once } from 'node:events'
 import type { RequestOptions } from 'node:https'
-import { createServer } from 'node:net'
+import { connect, createServer } from 'node:net'
 import { join } from 'node:path'
 import type { Finding } from '../../src/machines/preflight/index.ts'
 
@@ -11,6 +11,8 @@ export const ROOT = join(import.meta.dirname, '../..')
 export const PREFIX = '198.18.55'
 /** A directory that all nodes share, for the tutorial's backups. */
 export const SHARED_DIRECTORY = '/var/lib/essaim-quickstart/shared'
+/** A firewall may drop a connection instead of refusing it. After this time, the port counts as closed. */
+const CONNECT_TIMEOUT_MS = 500
 
 export interface Node {
   readonly name: string
@@ -68,8 +70,23 @@ export function run([program, ...args]: Command, env = process.env): Promise<str
   })
 }
 
-/** Returns whether no program listens on this port of the loopback. */
+async function acceptsConnections(host: string, port: number): Promise<boolean> {
+  const socket = connect({ host, port })
+  try {
+    await once(socket, 'connect', { signal: AbortSignal.timeout(CONNECT_TIMEOUT_MS) })
+    return true
+  } catch {
+    return false
+  } finally {
+    socket.destroy()
+  }
+}
+
+/** Returns whether no program has this port of `localhost`. */
 export async function isFree(port: number): Promise<boolean> {
+  // Listening is not enough of a test. macOS allows it beside a program that listens on all addresses, and clients
+  // prefer a program on ::1.
+  for (const host of ['127.0.0.1', '::1']) if (await acceptsConnections(host, port)) return false
   const server = createServer().listen(port, '127.0.0.1')
   try {
     await once(server, 'listening')

@@ -16,7 +16,7 @@ import { requestLink } from './dashboard.ts'
 import { DEMO_NODES, deployDemo, formCluster, showDemo } from './demo.ts'
 import { addressOf, isFree, run, type Hosts, type Node, type Ports } from './hosts.ts'
 import { NamespaceHosts, removeNamespaceHosts } from './namespaces.ts'
-import { clientOf, essaim, readSwarm, startNodes, waitForLeader } from './nodes.ts'
+import { essaim, readSwarm, startNodes, waitForLeader } from './nodes.ts'
 import { say, step } from './output.ts'
 
 const LAYOUTS = {
@@ -130,7 +130,7 @@ The ports 8080 to 8089 of localhost lead to ${first.name}. So do 8000 and 8443, 
   if (layout === 'up') await showDemo(hosts)
   say('\nRemove the nodes and all their data:\n  deploy/quickstart.sh down')
   if (manager === undefined) return
-  const link = await requestLink(hosts, clientOf(hosts, manager))
+  const link = await requestLink(hosts, manager)
   say(`\nOpen the dashboard. The link works once, and \`deploy/quickstart.sh status\` prints another:\n  ${link}`)
 }
 

@@ -15,7 +15,9 @@ const PROGRAMS = '/usr/local/lib/essaim-tests'
 const DOCKERD_PATH = `${PROGRAMS}/dockerd-26/usr/sbin:${PROGRAMS}/dockerd-26/usr/bin:/usr/sbin:/usr/bin:/sbin:/bin`
 const BUSYBOX_COMMANDS = 'cat chmod cp dirname env id mkdir mkfifo readlink rm sh sleep tar uname'.split(' ')
 /** BusyBox's `ps` lacks options that POSIX demands. */
-const SYSTEM_COMMANDS = ['bash', 'curl', 'git', 'ps']
+const SYSTEM_COMMANDS = ['curl', 'git', 'ps']
+/** macOS has bash 3.2, of which Debian has no package. */
+const BASH = process.env['ESSAIM_TEST_BASH'] ?? 'bash'
 /** Includes the build of the image. */
 const COMMAND_TIMEOUT_MS = 3_600_000
 const DOCKERD_TIMEOUT_MS = 300_000
@@ -44,6 +46,7 @@ export class Laptop {
     const busybox = findProgram('busybox')
     for (const name of BUSYBOX_COMMANDS) symlinkSync(busybox, join(this.commands, name))
     for (const name of SYSTEM_COMMANDS) symlinkSync(findProgram(name), join(this.commands, name))
+    symlinkSync(findProgram(BASH), join(this.commands, 'bash'))
     symlinkSync(findProgram(DOCKER), join(this.commands, 'docker'))
     mkdirSync(join(this.home, '.docker/cli-plugins'), { recursive: true })
     symlinkSync(`${PROGRAMS}/cli-plugins/docker-buildx`, join(this.home, '.docker/cli-plugins/docker-buildx'))

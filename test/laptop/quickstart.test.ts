@@ -64,13 +64,18 @@ async function assertDashboardNeedsLink(output: string): Promise<void> {
   assert.equal(((await nodes.json()) as unknown[]).length, 5)
 }
 
-test('a fresh checkout starts a cluster with a dashboard, although another program has one of its ports', async (t) => {
-  const other = createServer().listen(8089, '127.0.0.1')
-  await once(other, 'listening')
-  t.after(() => other.close())
+test('a fresh checkout starts a cluster with a dashboard, although other programs have some of its ports', async (t) => {
+  for (const address of [
+    { host: '::1', port: 8088 },
+    { host: '127.0.0.1', port: 8089 },
+  ]) {
+    const other = createServer().listen(address)
+    await once(other, 'listening')
+    t.after(() => other.close())
+  }
   const output = await laptop.succeed('deploy/quickstart.sh')
   assert.equal(output.match(/→ task demo_web/g)?.length, 5)
-  assert.match(output, /other programs had them at the start: 8089$/m)
+  assert.match(output, /other programs had them at the start: 8088, 8089$/m)
   await assertDashboardNeedsLink(output)
   assert.equal(existsSync(join(laptop.checkout, 'node_modules')), false)
   await laptop.succeed('docker images')
@@ -88,7 +93,22 @@ test('the nodes publish only on the loopback, get no file of the laptop, and dem
   assert.equal(await laptop.succeed(`${ping} --cert ${keys}/cert.pem --key ${keys}/key.pem`), 'OK')
   assert.match((await laptop.run(ping)).stderr, /certificate required|reset by peer/)
   assert.notEqual((await laptop.run('curl -sf http://127.0.0.1:23711/_ping')).status, 0)
-  assert.equal(statSync(stateDir).mode & 0o077, 0)
+  for (const path of [stateDir, join(keys, 'key.pem')]) assert.equal(statSync(path).mode & 0o077, 0, path)
+})
+
+test("a node's own certificate does not open the API", async () => {
+  const ping = 'curl -sSf --cacert ca.pem --cert server.pem --key server-key.pem https://127.0.0.1:2375/_ping'
+  const { stdout, stderr } = await laptop.run('deploy/quickstart.sh shell worker1', `cd /etc/essaim-keys; ls; ${ping}`)
+  assert.equal(stdout, 'ca.pem\nserver-key.pem\nserver.pem\n')
+  assert.match(stderr, /unsupported certificate|reset by peer|Empty reply|unexpected eof/)
+})
+
+test('with sudo, the quick start neither starts a second cluster nor claims to remove this one', async () => {
+  for (const command of ['down', 'up']) {
+    const { status, stderr } = await runCommand(join(ROOT, 'deploy/quickstart.sh'), [command])
+    assert.match(stderr, /a user has started a cluster in Docker/)
+    assert.equal(status, 1)
+  }
 })
 
 test('the examples of the README work', async () => {
@@ -130,13 +150,19 @@ test('the cluster keeps its data when all nodes sleep', async () => {
   await laptop.succeed(`${IN_CLUSTER}; docker service scale demo_web=4`)
 })
 
+test('while the first manager is off, `status` gives a dashboard that works', async () => {
+  await laptop.succeed('deploy/quickstart.sh stop manager1')
+  await assertDashboardNeedsLink(await laptop.succeed('deploy/quickstart.sh status'))
+})
+
 test('a user who has lost the keys is not given an empty cluster', async () => {
   const lost = await laptop.run('XDG_STATE_HOME=$HOME/elsewhere deploy/quickstart.sh')
   assert.match(lost.stderr, /Docker has the data of a quick start whose keys are not in/)
 })
 
 test('`down` removes everything, also in a terminal that points at the cluster', async () => {
-  await laptop.succeed(`${IN_CLUSTER}; deploy/quickstart.sh down; deploy/quickstart.sh down`)
+  const output = await laptop.succeed(`${IN_CLUSTER}; deploy/quickstart.sh down 2>&1; deploy/quickstart.sh down`)
+  assert.match(output, /docker still points at it in this terminal/)
   assert.equal(await laptop.succeed('docker ps -aq; docker volume ls -q; docker network ls -q -f type=custom'), '')
   assert.equal(await laptop.succeed("docker images --format '{{.Repository}}'"), 'debian\n')
   assert.deepEqual(readdirSync(join(stateDir, '..')), [])
@@ -146,6 +172,11 @@ test('`down` removes everything, also in a terminal that points at the cluster',
 
 test('a student follows the guide for courses', async () => {
   await followCourse((script, input) => laptop.succeed(script, input))
+})
+
+test('after a reset of Docker, the quick start says how to begin again', async () => {
+  await laptop.succeed(`docker rm --force ${NODES}`)
+  assert.match((await laptop.run('deploy/quickstart.sh bare')).stderr, /does not have the nodes.*quickstart\.sh down/)
   await laptop.succeed('deploy/quickstart.sh down')
 })
 

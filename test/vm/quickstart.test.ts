@@ -43,6 +43,7 @@ test('nodes in containers limit memory, balance a port, and survive a night of s
     return stdout.includes('node1') && stdout.includes('node2')
   }
   await eventually('both tasks', bothRespond, RECOVERY_TIMEOUT_MS)
+  await laptop.succeed('docker images; docker stats --no-stream')
 
   await laptop.succeed(`docker pause ${NODES}`)
   execFileSync('date', ['--set', '+9 hours'])
