@@ -81,11 +81,23 @@ test('a copy is refused without the right to the data, from a stack without data
   await users.run('local', 'essaim stack revoke staging --volume shop_b; essaim user update --stack-add shop ci')
 })
 
-test('a release that fails removes its copies', async () => {
-  const { State, Steps } = await release('ci', 'staging', toStack('staging', 'exit 3', { DataFrom: 'shop' }))
+test('a failed first release keeps its copies, and a retry replaces them only after a question', async () => {
+  const fail = (script: string, DataFrom = '') =>
+    release('boss', 'trial', toStack('trial', `${script}; exit 3`, { DataFrom }))
+  const { State, Steps } = await fail('touch /a/first', 'shop')
   assert.deepEqual([State, Steps.find(({ Kind }) => Kind === 'copy')?.State], ['failed', 'done'])
-  const isGone = async () => !(await users.run('local', 'essaim volume ls --all-nodes')).includes('staging')
-  await eventually('the copies to be removed', isGone)
+
+  assert.equal((await fail('[ ! -e /a/first ] || touch /a/second')).State, 'failed')
+  const files = await m1.docker('run', '--rm', '--volume', 'trial_a:/a', '--entrypoint', 'ls', 'app:1', '/a')
+  assert.equal(files, 'count\nfirst\nsecond')
+
+  users.write('trial.yaml', STAGING)
+  const retry = (flags: string) =>
+    users.run('boss', `essaim stack deploy -c trial.yaml --data-from shop ${flags} trial 2>&1`)
+  const refusal = await retry('').then((output) => assert.fail(output), String)
+  assert.match(refusal, /trial_a, trial_b would be replaced/)
+  await retry(`--confirm ${findToken(refusal)}`)
+  assert.equal(await inTask(w1, 'trial_db', 'ls /a'), 'count')
 })
 
 test('a new stack starts on both volumes as they were at one moment, also on another node', async () => {

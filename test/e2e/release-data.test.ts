@@ -64,7 +64,8 @@ test("a deployer's second rollback with data only names the command that undoes 
 test('a database returns to its old image and its files after the new image has corrupted them', async () => {
   const entrypoint = '["sh", "-c", "rm -r /var/lib/postgresql/data/base; exit 1", "--"]'
   users.write('app/Dockerfile', `FROM postgres:15\nENTRYPOINT ${entrypoint}\nCMD ["postgres"]`)
-  await run('essaim build --quiet --tag postgres:15.99 app')
+  // The stack is delegated by now, and no registry has this image.
+  await run('essaim build --quiet --tag postgres:15.99 app; essaim stack grant shop --image postgres')
   await queryShop(w1, "insert into customers values ('Grace') returning name")
   const failed = deploy({ code: 'two', sql: DROP_EMAIL, script: 'rm /uploads/logo', databaseImage: 'postgres:15.99' })
   await assert.rejects(failed, /essaim stack rollback --data shop 4/)

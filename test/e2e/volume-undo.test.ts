@@ -69,7 +69,8 @@ before(async () => {
     'mkdir /uploads/a; echo photo > /uploads/a/1; ln -s a/1 /uploads/link; chown -R 33 /uploads',
   )
   await shell.run('essaim api enable')
-  await users.add('anna', '--role deployer --stack shop')
+  // The tests create the services again, and cannot reach Docker Hub.
+  await users.add('anna', '--role deployer --stack shop', '--image postgres')
   await users.add('mallory', '--role deployer --stack blog')
 })
 
