@@ -3,6 +3,8 @@ import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
+import type { StackSpecs } from '../../src/shared/api-types/releases.ts'
+import { FEATURE_LEVEL } from '../../src/shared/base/feature-level.ts'
 import { eventually, PRODUCT, TestCluster } from '../kit/cluster.ts'
 import { buildPrevious } from '../kit/previous-build.ts'
 import { Shell } from '../kit/shell.ts'
@@ -25,8 +27,10 @@ test('RabbitMQ keeps its container through an upgrade, and its queues through th
   await m1.killDaemon('SIGTERM')
   m1.product = PRODUCT
   await m1.startDaemon()
-  // This has nothing to start, but it is refused until the cluster has reached the new feature level.
-  await eventually('the end of the upgrade', () => sh.run('essaim stack start app').then(() => true))
+  await eventually('the end of the upgrade', async () => {
+    const { body } = await m1.api('GET', '/stacks/app')
+    return (body as StackSpecs).FeatureLevel === FEATURE_LEVEL
+  })
   assert.equal(await findContainer(), oldContainer)
 
   await sh.run('VERSION=2 essaim stack deploy app')

@@ -48,7 +48,11 @@ scenario('rows in the table of an extension stop the upgrade, while the old serv
 scenario('a deployer reads the output of that failed upgrade, and a viewer finds it in no route', async () => {
   using users = new TestUsers(cluster, cluster.host('m1'))
   await users.run('local', 'essaim api enable')
-  await Promise.all([users.add('ci', '--role deployer --stack shop'), users.add('guest', '--role viewer --stack shop')])
+  // The next case deploys another version, and cannot reach Docker Hub.
+  await Promise.all([
+    users.add('ci', '--role deployer --stack shop', '--image postgres'),
+    users.add('guest', '--role viewer --stack shop'),
+  ])
   const paths = [
     '/history',
     '/stacks/shop/releases',

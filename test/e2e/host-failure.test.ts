@@ -13,8 +13,7 @@ import { withoutTraffic } from '../kit/rules-text.ts'
 
 const IMAGE = 'hostfail:1'
 const REPLICAS = 3
-/** With three backends, the chance that one of them gets no flow is 1 in 16,000. */
-/** Load balancers choose at random. With this many flows, a task gets none in one of a million tries. */
+/** Load balancers take turns, so each task gets several of these flows. */
 const FLOWS = 37
 const PUBLISHED = 7007
 

@@ -80,7 +80,9 @@ test('a stack that starts to follow its repository keeps or asks about untracked
   await scene.run(`git clone -q news.git; cd news; printf secret | tee certs/site.key data/signing.key
     essaim stack deploy --untracked ship news`)
   const follow = `essaim stack deploy ${scene.flags('news')} news`
-  const refusal = await scene.run(`essaim stack grant news --domain '*.test.example.org'; ! ${follow} 2>&1`)
+  const refusal = await scene.run(
+    `essaim stack grant news --image base --domain '*.test.example.org'; ! ${follow} 2>&1`,
+  )
   assert.match(refusal, /would lose all .*site\.key/)
   await scene.run(`essaim stack update --redeploy --confirm ${findToken(refusal)} news`)
   const list = (stack: string) => scene.run(`essaim exec ${stack}_web sh -c 'echo /certs/* /data/*'`)

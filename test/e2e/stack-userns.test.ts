@@ -251,6 +251,8 @@ test('a task or a command that cannot create a device file fails with the workar
   await assert.rejects(run(`essaim stack run --entrypoint env crun web ${mknod}`), advice)
   users.write('vpn.yaml', JSON.stringify({ services: { web: { image: 'app:1', entrypoint: mknod } } }))
   await assert.rejects(run('essaim stack deploy -c vpn.yaml vpn'), advice)
+  // A failed first release stays, and its restarts would disturb the last case.
+  await run('essaim stack rm vpn')
 })
 
 test('a volume on a file system without idmapped mounts fails with the workaround', async () => {
@@ -261,6 +263,7 @@ test('a volume on a file system without idmapped mounts fails with the workaroun
     run('essaim stack deploy -c ram.yaml ram'),
     /contained stack.* idmapped mounts.* "userns_mode: host"/,
   )
+  await run('essaim stack rm ram')
 })
 
 test("a task whose external volume is a directory of the host keeps the host's ids", async () => {

@@ -215,6 +215,7 @@ test("a worker's invented volume is restored neither in place of a backup, nor o
     essaim backup enable --to ${scene.host.host.stateDir}/backups
     essaim backup now bank_data
     essaim user update mallory --stack-add bank
+    essaim stack grant bank --image base
     essaim stack rm bank`)
   await eventually('the removal', () => scene.run('essaim volume rm bank_data'))
   await inventRemovedVolume('bank_data', {

@@ -142,7 +142,8 @@ test('a rollback returns settings, applying them again asks, and --old-variables
 })
 
 test('a command whose reader leaves has the status 141', async () => {
-  const script = `{ essaim stack run shop web cat /dev/zero || echo $? >status; } | head -c 1 >/dev/null; cat status`
+  // The command continues without its client, so it must end by itself.
+  const script = `{ essaim stack run shop web busybox head -c 20000000 /dev/zero || echo $? >status; } | head -c 1 >/dev/null; cat status`
   assert.equal(await run(script), '141')
 })
 
