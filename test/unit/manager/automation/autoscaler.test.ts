@@ -128,10 +128,11 @@ test('neither a new leader nor a changed clock shortens the quiet period', async
 test('deployments and rollbacks keep the number of replicas, and scaling does not make them fail', async () => {
   const leader = await Leader.with(BY_REQUESTS)
   const { version } = leader.service.meta!
+  const { spec } = leader.service
   await under(leader, 300, 5)
   assert.deepEqual(await leader.update(specOf(BY_REQUESTS), version), [])
   assert.deepEqual(await leader.update(specOf(BY_REQUESTS, replicated(3))), [])
-  assert.equal(leader.service.previousSpec, undefined)
+  assert.deepEqual(leader.service.spec, spec)
   assert.match((await leader.update(specOf(BY_REQUESTS, replicated(9)))).join(), /ignored/)
   await leader.update()
   await leader.update(
