@@ -134,7 +134,7 @@ const SIBLINGS = {
     forecast: ['store', 'orchestrator', 'task-rules', 'placement', 'scheduler', 'volumes'],
     machines: ['store', 'forecast', 'placement', 'task-rules', 'raft'],
     membership: ['store', 'ca', 'dispatcher', 'raft', 'rpc', 'volumes'],
-    replication: ['store', 'control', 'placement', 'raft', 'rpc', 'volumes'],
+    replication: ['store', 'control', 'placement', 'raft', 'rpc', 'task-rules', 'volumes'],
     control: [
       'store',
       'acme',

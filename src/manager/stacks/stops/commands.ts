@@ -19,6 +19,7 @@ import { canHalt } from '../../task-rules/stops.ts'
 import { listAdoptablePaths, listLiveTasks } from '../releases/model/adoption.ts'
 import { findLiveTask } from '../releases/model/observe.ts'
 import { runsOnce } from '../releases/model/specs.ts'
+import { refuseOldCode } from '../releases/model/unverified.ts'
 import {
   findNamedServices,
   listLeftovers,
@@ -98,18 +99,6 @@ function requireLastingData(view: ReadView, service: Service): void {
   const loss = `stopping ${nameOf(service)} would delete its files in ${paths.join(' and ')}, which no named volume holds`
   const advice = 'deploy the stack once with "essaim stack deploy", which keeps them, or name only the other services'
   throw failedPrecondition('anonymous-data', `${loss}; ${advice}`)
-}
-
-/**
- * Compose creates all new containers before it starts one, so its `start` after a failed `up` never runs the old code.
- * @throws failed-precondition `missed-release`
- */
-export function refuseOldCode(stack: string, service: Service): void {
-  const number = service.stop?.missedRelease
-  if (number === undefined) return
-  const danger = `${nameOf(service)} still has its version from before release ${number}, which may have migrated its data`
-  const advice = `deploy again, or run "essaim stack rollback ${stack}" if that version still fits the data`
-  throw failedPrecondition('missed-release', `${danger}; ${advice}`)
 }
 
 /** Records the command in one of its services. */

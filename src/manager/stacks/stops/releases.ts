@@ -3,7 +3,7 @@ import { StepKind, type Release } from '../../../../proto/gen/objects.ts'
 import { findRunningRelease, requireChangeable } from '../../control/containment.ts'
 import type { ReadView } from '../../store/index.ts'
 import { contentOf, hasEnded } from '../releases/model/records.ts'
-import { findUninterruptibleWork } from '../releases/running/replacing.ts'
+import { findUninterruptibleWork } from '../releases/model/open-work.ts'
 import type { StackCommand } from './commands.ts'
 import { withRelatedServices } from './selection.ts'
 

@@ -3,6 +3,8 @@
  * release verifies them again. See docs/design/releases.md#after-a-failure.
  */
 import type { ReleaseService, Service } from '../../../../../proto/gen/objects.ts'
+import { nameOf } from '../../../../shared/access/index.ts'
+import { failedPrecondition } from '../../../../shared/base/errors.ts'
 import { UNVERIFIED_SERVICES_LEVEL } from '../../../../shared/base/feature-level.ts'
 import type { ReadView, WriteView } from '../../../store/index.ts'
 import { isFullyStopped } from '../../../task-rules/stops.ts'
@@ -30,4 +32,16 @@ export function markUnverified(view: WriteView, serviceId: string, { wasInterrup
   const service = view.get('service', serviceId)
   if (service === undefined || !tracksUnverified(view)) return
   view.update('service', { ...service, unverified: { specVersion: service.specVersion, wasInterrupted } })
+}
+
+/**
+ * Compose creates all new containers before it starts one, so its `start` after a failed `up` never runs the old code.
+ * @throws failed-precondition `missed-release`
+ */
+export function refuseOldCode(stack: string, service: Service): void {
+  const number = service.stop?.missedRelease
+  if (number === undefined) return
+  const danger = `${nameOf(service)} still has its version from before release ${number}, which may have migrated its data`
+  const advice = `deploy again, or run "essaim stack rollback ${stack}" if that version still fits the data`
+  throw failedPrecondition('missed-release', `${danger}; ${advice}`)
 }

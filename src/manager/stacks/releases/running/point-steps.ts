@@ -19,14 +19,13 @@ import { imageOf } from '../model/databases.ts'
 import { BEST_EFFORT_LIMITS } from '../planning/code-points.ts'
 import { formatObstacle } from '../planning/points.ts'
 import { hasEnded } from '../model/records.ts'
+import { isOpen } from '../model/open-work.ts'
 import type { Run } from '../run.ts'
 import { CONTINUE, failed, WROTE, type StepResult } from '../step-result.ts'
 import { chooseTimeout } from './point-timeouts.ts'
 
 /** A required point may cost as much space and pause time as a backup. */
 const REQUIRED_LIMITS = { maxBytes: Number.MAX_SAFE_INTEGER, maxPauseMs: 60_000 }
-
-export const isOpen = ({ point, failure }: ReleasePoint): boolean => point === undefined && failure === ''
 
 /**
  * Returns whether a failure of this point stops the release. A release must take the points that its plan promised.

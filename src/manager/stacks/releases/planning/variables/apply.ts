@@ -11,7 +11,7 @@ import { withAnonymousVolumes } from '../../../../../shared/service-spec/slot-vo
 import { isPreview } from '../../../../previews.ts'
 import { containerOf, withComposeKeys } from '../../../../service-state.ts'
 import { listMissingRuns, listStackVolumes } from '../../../../volumes/index.ts'
-import { refuseOldCode } from '../../../stops/commands.ts'
+import { refuseOldCode } from '../../model/unverified.ts'
 import { withOmittedValues } from '../../model/kept-values.ts'
 import { imageOf } from '../../model/databases.ts'
 import type { Draft } from '../draft.ts'
