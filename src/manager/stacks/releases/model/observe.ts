@@ -119,7 +119,7 @@ function listCountedTasks(view: ReadView, service: Service): readonly Task[] {
  * Returns a predicate for tasks of the current spec or job run. Comparing specs is slow, so it caches the result for
  * tasks with the same version, state and node.
  */
-function createCurrentCheck(view: ReadView, service: Service): (task: Task) => boolean {
+export function createCurrentCheck(view: ReadView, service: Service): (task: Task) => boolean {
   const { jobStatus } = service
   if (jobStatus !== undefined) return (task) => (task.jobIteration ?? 0) === jobStatus.iteration
   const known = new Map<string, boolean>()

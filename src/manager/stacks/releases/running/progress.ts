@@ -7,6 +7,7 @@ import {
   TaskState,
   type Release,
   type ReleaseStep,
+  type Task,
 } from '../../../../../proto/gen/objects.ts'
 import type * as Json from '../../../../shared/api-types/releases.ts'
 import { findTaskError, formatTaskError, toPublicError } from '../../../../shared/causes/task-sentences.ts'
@@ -16,7 +17,14 @@ import { followCopies } from '../../../backup/index.ts'
 import { imagesState } from '../../images/index.ts'
 import { createdAtMs, hasCrashed, isLost, shouldRun, stateOf } from '../../../task-rules/task-life.ts'
 import type { ReadView } from '../../../store/index.ts'
-import { changedAtMs, findEarlierRun, formatLostNode, formatProgress, observe } from '../model/observe.ts'
+import {
+  changedAtMs,
+  createCurrentCheck,
+  findEarlierRun,
+  formatLostNode,
+  formatProgress,
+  observe,
+} from '../model/observe.ts'
 import { isOpen } from '../model/open-work.ts'
 import { contentOf, findService, hasEnded, isDrivenByLeader, isInProgress, isWrite } from '../model/records.ts'
 import { lackedWorkingVersion } from '../model/unverified.ts'
@@ -50,12 +58,12 @@ export function describeProgress(view: ReadView, release: Release, step: Release
 
 /**
  * Returns a task of the step that has crashed, also if the release still tolerates that. Viewers may read the error.
- * A container that was crashing before the step counts while it waits for its restart.
+ * A container that was crashing before the step counts while it waits for its restart, unless the step replaces it.
  */
 export function findCrash(view: ReadView, release: Release, step: ReleaseStep): Json.ReleaseStep['Crash'] {
   const startsTasks = step.watched || step.kind === StepKind.JOB
-  if (!isInProgress(release) || !startsTasks || step.serviceId === '') return undefined
-  for (const task of view.tasks({ serviceId: step.serviceId })) {
+  if (!isInProgress(release) || !startsTasks) return undefined
+  for (const task of listStepTasks(view, step)) {
     const crashed = listRuns([task]).find(hasCrashed)
     const error = findTaskError(crashed?.status)
     if (crashed === undefined || error === undefined) continue
@@ -65,6 +73,14 @@ export function findCrash(view: ReadView, release: Release, step: ReleaseStep): 
     if (isOfStep || awaitsRestart) return { TaskID: task.id, Error: formatTaskError(toPublicError(error)) }
   }
   return undefined
+}
+
+/** Returns the tasks that the step has created or kept. */
+function listStepTasks(view: ReadView, { serviceId, startedAtMs }: ReleaseStep): readonly Task[] {
+  const service = view.get('service', serviceId)
+  if (service === undefined || startedAtMs === 0) return []
+  const isCurrent = createCurrentCheck(view, service)
+  return [...view.tasks({ serviceId })].filter((task) => createdAtMs(task) >= startedAtMs || isCurrent(task))
 }
 
 function adviseOnSlowStart(view: ReadView, release: Release, { kind, name, serviceId }: ReleaseStep): string {

@@ -84,3 +84,16 @@ test('a step names its crashed task long before the release gives up', async () 
   const TaskID = scene.tasks('shop_worker')[0]?.id
   assert.deepEqual([State, crashes], ['running', [{ Name: 'shop_worker', TaskID, Error: 'it exited with status 3' }]])
 })
+
+test('a corrected release does not report the crashes of the task that it replaces', async () => {
+  const scene = await ReleaseScene.start()
+  assert.equal((await scene.deploy(shop('app:1', { worker: { exits: 10 } }))).State, 'failed')
+  let release = await scene.begin(shop('app:2'))
+  while (release.State === 'running') {
+    const crashes = release.Steps.flatMap(({ Crash }) => Crash ?? [])
+    assert.deepEqual(crashes, [])
+    await scene.run(100)
+    release = await scene.get(release)
+  }
+  assert.equal(release.State, 'complete')
+})
