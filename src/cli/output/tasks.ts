@@ -108,7 +108,9 @@ function formatState(task: TaskObject, nowMs: number): string {
 }
 
 function formatError(task: TaskObject, noTrunc: boolean): string {
-  const text = task.Run?.EndReason ?? task.Status.Err ?? task.Status.Process?.LastExit?.Err ?? ''
+  // `LastExit` is the cause of the last restart. A task that is complete has succeeded since then.
+  const earlierError = task.Status.State === 'complete' ? undefined : task.Status.Process?.LastExit?.Err
+  const text = task.Run?.EndReason ?? task.Status.Err ?? earlierError ?? ''
   if (text === '') return ''
   const shown =
     !noTrunc && [...text].length > MAX_ERROR_LENGTH ? `${[...text].slice(0, MAX_ERROR_LENGTH - 1).join('')}…` : text
