@@ -1,5 +1,13 @@
 /** Decides on which node a task finds the data of its slot, and records the volumes that a slot uses. Pure. */
-import { NodeState, Service, TaskState, type Node, type Task, type Volume } from '../../../proto/gen/objects.ts'
+import {
+  NodeAvailability,
+  NodeState,
+  Service,
+  TaskState,
+  type Node,
+  type Task,
+  type Volume,
+} from '../../../proto/gen/objects.ts'
 import type { TaskCause, TaskError } from '../../shared/causes/tasks.ts'
 import { explainSecondReplica, SHARED_LABEL } from '../../shared/service-spec/databases.ts'
 import { belongsOn, takesTasks } from '../placement/index.ts'
@@ -91,6 +99,7 @@ function bindToDirectory(view: ReadView, task: Placed): Binding {
   if (directory === undefined) return UNBOUND
   const explain = (reason: string): string =>
     `directory ${directory.source} is on node ${hostnameOf(view, directory.nodeId)}, which cannot take the task: ${reason}; ` +
+    `${adviseOnObstacle(view, directory.nodeId)}; ` +
     `to start once on another node: essaim service update --label-add ${MOVE_LABEL}=empty ${serviceNameOf(task)}`
   return { nodeId: directory.nodeId, explain }
 }
@@ -215,6 +224,13 @@ function obstacleOf(view: ReadView, volume: Volume): string | undefined {
     : undefined
 }
 
+/** Returns how the task can run with its data. This comes before any advice that leaves the data behind. */
+function adviseOnObstacle(view: ReadView, nodeId: string): string {
+  const availability = view.get('node', nodeId)?.spec?.availability ?? NodeAvailability.ACTIVE
+  if (availability === NodeAvailability.ACTIVE) return 'remove that obstacle'
+  return `to start with its data, activate that node again: essaim node update --availability active ${hostnameOf(view, nodeId)}`
+}
+
 function explainer(view: ReadView, task: VolumeUser, volume: Pick<Volume, 'name' | 'unmovable'>, nodeId: string) {
   const { name, unmovable } = volume
   const hostname = hostnameOf(view, nodeId)
@@ -222,8 +238,8 @@ function explainer(view: ReadView, task: VolumeUser, volume: Pick<Volume, 'name'
     view.get('node', nodeId)?.status?.state === NodeState.DOWN
       ? `start that node, or restore a backup: essaim backup restore ${name}; ` +
         `to give the data up and start with an empty volume: essaim volume rm --force ${toVolumeReference(view, { name, nodeId, hostname })}`
-      : `${unmovable === '' ? '' : `the volume cannot move: ${unmovable}; `}remove that obstacle; to start once with an ` +
-        `empty volume on another node: essaim service update --label-add ${MOVE_LABEL}=empty ${serviceNameOf(task)}`
+      : `${unmovable === '' ? '' : `the volume cannot move: ${unmovable}; `}${adviseOnObstacle(view, nodeId)}; ` +
+        `to start once with an empty volume on another node: essaim service update --label-add ${MOVE_LABEL}=empty ${serviceNameOf(task)}`
   return (reason: string): string =>
     `volume ${name} is on node ${hostname}, which cannot take the task: ${reason}; ${advice}`
 }

@@ -195,3 +195,13 @@ test("a command names a volume by its node's id if a machine has joined again un
   const references = (await storeWith({ volumes })).view((view) => volumes.map((each) => toVolumeReference(view, each)))
   assert.deepEqual(references, ['data@old', 'data@new', 'data@w2'])
 })
+
+test('a slot whose data is on a drained node is first told to activate that node', async () => {
+  const explain = async (drained: boolean): Promise<string> => {
+    const volumes = [volume('data@a', { db: [1] })]
+    const store = await storeWith({ nodes: [node('a', { drained })], services: [db], volumes })
+    return store.view((view) => bindingOf(view, task(db, 1)).explain?.('no room') ?? '')
+  }
+  assert.match(await explain(true), /essaim node update --availability active a; .*move=empty/)
+  assert.doesNotMatch(await explain(false), /activate/)
+})
