@@ -7400,6 +7400,12 @@ components:
           type: array
           items:
             type: string
+        LacksGrant:
+          description: A start is refused, because the service exceeds the grants of its stack.
+          type: boolean
+        HasMissedRelease:
+          description: A start is refused, because a failed release may have migrated the data without updating the service.
+          type: boolean
       required:
         - Name
         - Stack

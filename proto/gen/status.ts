@@ -165,6 +165,8 @@ export interface ProblemList_StoppedService {
   readonly stack: string;
   readonly replicas: readonly string[];
   readonly waitingFailovers: readonly string[];
+  readonly lacksGrant?: boolean | undefined;
+  readonly hasMissedRelease?: boolean | undefined;
 }
 
 /** See `NewerImages` in src/shared/api-types/routes/status.ts. */
@@ -1425,7 +1427,14 @@ export const ProblemList_Drain = {
 };
 
 function createBaseProblemList_StoppedService(): ProblemList_StoppedService {
-  return { name: "", stack: "", replicas: [], waitingFailovers: [] };
+  return {
+    name: "",
+    stack: "",
+    replicas: [],
+    waitingFailovers: [],
+    lacksGrant: undefined,
+    hasMissedRelease: undefined,
+  };
 }
 
 export const ProblemList_StoppedService = {
@@ -1441,6 +1450,12 @@ export const ProblemList_StoppedService = {
     }
     for (const v of message.waitingFailovers) {
       writer.uint32(4162).string(v!);
+    }
+    if (message.lacksGrant !== undefined) {
+      writer.uint32(4168).bool(message.lacksGrant);
+    }
+    if (message.hasMissedRelease !== undefined) {
+      writer.uint32(4176).bool(message.hasMissedRelease);
     }
     return writer;
   },
@@ -1480,6 +1495,20 @@ export const ProblemList_StoppedService = {
 
           message.waitingFailovers.push(reader.string());
           continue;
+        case 521:
+          if (tag !== 4168) {
+            break;
+          }
+
+          message.lacksGrant = reader.bool();
+          continue;
+        case 522:
+          if (tag !== 4176) {
+            break;
+          }
+
+          message.hasMissedRelease = reader.bool();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -1498,6 +1527,8 @@ export const ProblemList_StoppedService = {
     message.stack = object.stack ?? "";
     message.replicas = object.replicas?.map((e) => e) || [];
     message.waitingFailovers = object.waitingFailovers?.map((e) => e) || [];
+    message.lacksGrant = object.lacksGrant ?? undefined;
+    message.hasMissedRelease = object.hasMissedRelease ?? undefined;
     return message;
   },
 };

@@ -65,7 +65,10 @@ test('revoke names the tasks that need the grant, asks, and returns when they ha
   const revoke = `essaim stack revoke shop --host-folder ${directory}`
   const unconfirmed = await users.try('local', revoke)
   assert.equal(unconfirmed.status, 1)
-  assert.match(unconfirmed.stderr, /shop_web is stopped:\n +shop_web\.1\.[^]*shop_web\.run\.[^]*Nothing was revoked/)
+  assert.match(
+    unconfirmed.stderr,
+    /shop_web will be stopped:\n +shop_web\.1\.[^]*shop_web\.run\.[^]*Nothing was revoked/,
+  )
   assert.doesNotMatch(unconfirmed.stderr, /shop_cache/)
   // This stop alone would take an hour.
   const stopping = users.try('ann', 'docker stop shop-web-1')

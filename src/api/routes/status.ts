@@ -50,11 +50,13 @@ async function status(ctx: Caller, deps: StatusRouteDeps): Promise<ClusterStatus
     await deps.problems(ctx.signal)
   const Stopped = stopped
     .filter(({ stack }) => maySee(ctx.user, stack))
-    .map(({ name, stack, replicas, waitingFailovers }) => ({
+    .map(({ name, stack, replicas, waitingFailovers, lacksGrant, hasMissedRelease }) => ({
       Name: name,
       Stack: stack,
       ...(replicas.length > 0 && { Replicas: replicas }),
       ...(waitingFailovers.length > 0 && { WaitingFailovers: waitingFailovers }),
+      ...(lacksGrant === true && { LacksGrant: true }),
+      ...(hasMissedRelease === true && { HasMissedRelease: true }),
     }))
   const NewerImages = newerImages
     .filter(({ stack }) => maySee(ctx.user, stack))

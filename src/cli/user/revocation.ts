@@ -27,11 +27,12 @@ export async function listExcess(cli: Cli, grants: NewGrants): Promise<readonly 
 }
 
 function describe({ Kind, Service, Tasks, Reason, RemovesContainers }: Excess): readonly string[] {
-  const loss = RemovesContainers && Kind !== 'run' ? '. Files outside named volumes and host directories are lost' : ''
+  const loss =
+    RemovesContainers && Kind !== 'run' ? '. Files outside named volumes and host directories will be lost' : ''
   const effects = {
-    service: `The service ${Service} is stopped${loss}`,
-    task: `A task of ${Service} is replaced${loss}`,
-    run: `A one-off command in ${Service} is ended`,
+    service: `The service ${Service} will be stopped${loss}`,
+    task: `A task of ${Service} will be replaced${loss}`,
+    run: `A one-off command in ${Service} will be ended`,
   }
   return [`${effects[Kind]}:`, ...Tasks.map((name) => `  ${name}`), `  (${Reason})`]
 }

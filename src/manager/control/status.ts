@@ -40,6 +40,7 @@ import { listUnreviewedGrants } from '../grant-reviews.ts'
 import { findDeployerDomains } from '../http-services.ts'
 import { staysFinished } from '../task-rules/exit-marks.ts'
 import { eligibility } from '../task-rules/eligibility.ts'
+import { listUngrantedStops } from '../task-rules/grants.ts'
 import { shouldRun, newestFirst } from '../task-rules/task-life.ts'
 import type { RaftNode } from '../raft/contract.ts'
 import { findRouteConflicts } from '../route-conflicts.ts'
@@ -166,6 +167,7 @@ function collectFacts(view: ReadView, components: StatusComponents, request: Pro
     services,
     waitingStarts: components.listWaitingStarts?.(view) ?? [],
     waitingFailovers: listWaitingFailovers(view),
+    ungrantedServiceIds: listUngrantedStops(view).map(({ id }) => id),
     crowdedServices: listCrowdedServices(view, services),
     exposedServices: listExposedServices(view, services),
     exposedPorts: listUnacceptedPorts(view),

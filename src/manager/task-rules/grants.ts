@@ -1,6 +1,12 @@
 /** Stops what exceeds the grants of its stack. See docs/design/access.md#revoking-a-grant. Pure. */
 import { ServiceStop, TaskState, type Service, type StoredUser, type Task } from '../../../proto/gen/objects.ts'
-import { authorizeTaskStart, findServiceMisfit, findTaskExcess, stackAccountId } from '../../shared/access/index.ts'
+import {
+  authorizeServiceStart,
+  authorizeTaskStart,
+  findServiceMisfit,
+  findTaskExcess,
+  stackAccountId,
+} from '../../shared/access/index.ts'
 import { hasCode } from '../../shared/base/errors.ts'
 import { ownerOf } from '../../shared/base/stack-labels.ts'
 import type { ReadView, WriteView } from '../store/index.ts'
@@ -12,8 +18,18 @@ const REVOKED_GRACE_SECONDS = 10
 
 /** Returns whether a user may start the task's container. */
 export function mayUserStart(view: ReadView, task: Task): boolean {
+  return isGranted(() => authorizeTaskStart(view, task))
+}
+
+/** Returns the stopped services that no user may start, because they exceed the grants of their stacks. */
+export function listUngrantedStops(view: ReadView): readonly Service[] {
+  const stopped = [...view.list('service')].filter(({ stop }) => stop !== undefined)
+  return stopped.filter((service) => !isGranted(() => authorizeServiceStart(view, service)))
+}
+
+function isGranted(authorize: () => void): boolean {
   try {
-    authorizeTaskStart(view, task)
+    authorize()
     return true
   } catch (error) {
     if (hasCode(error, 'not-granted')) return false

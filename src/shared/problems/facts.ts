@@ -34,6 +34,8 @@ export interface StatusFacts extends ProblemsRequest {
   readonly waitingStarts?: readonly WaitingStart[]
   /** The replicated volumes that would fail over by themselves if their services were not stopped. */
   readonly waitingFailovers?: readonly Volume[]
+  /** The ids of the stopped services that exceed the grants of their stacks. */
+  readonly ungrantedServiceIds?: readonly string[]
   readonly crowdedServices?: readonly CrowdedService[]
   /** Those that nobody has accepted. */
   readonly exposedPorts?: readonly ExposedPort[]

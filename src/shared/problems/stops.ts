@@ -24,14 +24,25 @@ export function withoutStoppedSlots(checked: CheckedService): CheckedService {
   return { ...checked, slots: slots.filter((tasks) => !tasks.some((task) => isInStoppedSlot(service, task))) }
 }
 
-export function listStoppedServices({ services, waitingFailovers = [] }: StatusFacts): ProblemList['stopped'] {
+export function listStoppedServices({
+  services,
+  waitingFailovers = [],
+  ungrantedServiceIds = [],
+}: StatusFacts): ProblemList['stopped'] {
   return services.flatMap(({ service, slots }) => {
     if (service.stop === undefined || service.stop.start?.exceptSlots.length === 0) return []
     const { name, stack } = toServiceSubject(service)
     const stopped = slots.flatMap(([task]) => (task && isMeantToStayStopped(service, task) ? toSlotKey(task) : []))
     const replicas = stopped.length < slots.length ? stopped.map((key) => `${name}.${key}`) : []
     const volumes = waitingFailovers.filter(({ claims }) => claims.some(({ serviceName }) => serviceName === name))
-    return { name, stack, replicas, waitingFailovers: volumes.map((volume) => volume.name) }
+    return {
+      name,
+      stack,
+      replicas,
+      waitingFailovers: volumes.map((volume) => volume.name),
+      lacksGrant: ungrantedServiceIds.includes(service.id),
+      hasMissedRelease: service.stop.missedRelease !== undefined,
+    }
   })
 }
 

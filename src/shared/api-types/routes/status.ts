@@ -97,6 +97,10 @@ export const StoppedService = z.object({
   Replicas: z.optional(z.array(TEXT)),
   /** Its replicated volumes that do not fail over until one of their services is started. */
   WaitingFailovers: z.optional(z.array(TEXT)),
+  /** A start is refused, because the service exceeds the grants of its stack. */
+  LacksGrant: z.optional(z.boolean()),
+  /** A start is refused, because a failed release may have migrated the data without updating the service. */
+  HasMissedRelease: z.optional(z.boolean()),
 })
 export type StoppedService = Infer<typeof StoppedService>
 

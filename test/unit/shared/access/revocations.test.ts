@@ -215,6 +215,19 @@ test('services that are too large for one transaction do not prevent a revocatio
   assert.equal(scene.running().length, 0)
 })
 
+test('the status marks a stopped service for as long as it lacks a grant', async () => {
+  const { scene } = await startShop()
+  const listStopped = async () => {
+    await scene.run(SETTLE_MS)
+    const { stopped } = await scene.ask<ProblemList>(ControlService.getProblems, ProblemsRequest.create())
+    return stopped.map(({ name, lacksGrant }) => [name, lacksGrant])
+  }
+  await revoke(scene, 'HostFolders')
+  assert.deepEqual(await listStopped(), [['shop_web', true]])
+  await grant(scene, ALL)
+  assert.deepEqual(await listStopped(), [['shop_web', false]])
+})
+
 test('a revocation does not forget that a service is down, and has missed a release', async () => {
   const { scene } = await startShop()
   await scene.ask(ControlService.stopStack, StackActionRequest.create({ stack: 'shop', isDown: true }))
