@@ -28,7 +28,8 @@ mount --make-rshared /
 ln -sfn essaim.sock /run/docker.sock
 
 # When this script ends, the kernel kills the node's containers. After a crash of essaimd, they must keep running.
-trap 'kill $! 2>/dev/null; wait; exit' TERM
+# SIGPWR tells essaimd that its machine shuts down, so that it first withdraws and stops them.
+trap 'kill -PWR $! 2>/dev/null; wait; exit' TERM
 while :; do
   essaimd "$@" &
   wait $! || true

@@ -84,6 +84,8 @@ export class ContainerHosts implements Hosts {
       await docker('volume', 'create', ...LABEL, name)
       await docker(
         ...['create', ...LABEL, ...MACHINE, '--name', name, '--hostname', node.name, '--restart', 'unless-stopped'],
+        // The node needs five seconds to announce its shutdown, and then its containers need their grace periods.
+        ...['--stop-timeout', '30'],
         ...['--network', NAME, '--ip', addressOf(node), '--network-alias', node.name],
         ...published.flatMap(([local, remote]) => ['--publish', `127.0.0.1:${local}:${remote}`]),
         // Layers cannot lie on the container's own overlay file system, and /run must be empty after a restart.

@@ -56,7 +56,8 @@ async function main(): Promise<void> {
   const stop = async (signal: string): Promise<void> => {
     if (stopping) return
     stopping = true
-    const withMachine = await isMachineShuttingDown()
+    // An init other than systemd says so with SIGPWR, which is also how LXC halts a machine.
+    const withMachine = signal === 'SIGPWR' || (await isMachineShuttingDown())
     const shutdownMs = DEPARTURE_LIMIT_MS + configuration.shutdownTimeoutSeconds * 1000 + LAST_CHANGES_LIMIT_MS
     const deadlineMs = STOP_DEADLINE_MS + (withMachine ? shutdownMs : 0)
     logger.info(
@@ -72,7 +73,7 @@ async function main(): Promise<void> {
     await daemon.stop({ withMachine })
     process.exit(0)
   }
-  for (const signal of ['SIGTERM', 'SIGINT'] as const) process.on(signal, () => void stop(signal).catch(fail))
+  for (const signal of ['SIGTERM', 'SIGINT', 'SIGPWR'] as const) process.on(signal, () => void stop(signal).catch(fail))
   // Writing to a disconnected client must not crash the daemon.
   process.on('SIGPIPE', () => undefined)
   process.on('SIGHUP', () => {

@@ -132,6 +132,13 @@ test("containers use the name server of the laptop's Docker, and replicated volu
   await laptop.succeed(`${IN_CLUSTER}; essaim service create --quiet --name kept ${mount} essaim/demo:1`)
 })
 
+test('`docker stop` shuts a node down as `poweroff` does', async () => {
+  await laptop.succeed('docker stop essaim-quickstart-worker2')
+  const readMessage = `${IN_CLUSTER}; docker node inspect --format '{{.Status.Message}}' worker2`
+  assert.match(await laptop.succeed(readMessage), /^shut(ting)? down/)
+  await laptop.succeed('docker start essaim-quickstart-worker2')
+})
+
 test('the cluster keeps its data and its dashboard when Docker restarts', async () => {
   const visit = await countVisit()
   await laptop.stopDocker()
