@@ -34,8 +34,9 @@ test('nodes in containers limit memory, balance a port, and survive a night of s
   const limited = 'docker run --rm --memory 32m essaim/demo:1 cat /sys/fs/cgroup/memory.max'
   assert.equal(await onNode('node1', limited), '33554432\n')
 
-  const [joinCommand = ''] = /docker swarm join --token .*/.exec(await onNode('node1', 'docker swarm init')) ?? []
-  await onNode('node2', joinCommand)
+  const invitation = await onNode('node1', 'docker swarm init')
+  const [joinCommand] = /swarm join --token .*/.exec(invitation) ?? assert.fail(invitation)
+  await onNode('node2', `docker ${joinCommand}`)
   const options = "--quiet --replicas 2 --publish 8081:80 --env 'NODE={{.Node.Hostname}}'"
   await onNode('node1', `docker service create --name web ${options} essaim/demo:1`)
   const bothRespond = async (): Promise<boolean> => {
