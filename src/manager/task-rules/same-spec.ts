@@ -14,13 +14,17 @@ import {
   type ServiceSpec,
   type TaskSpec,
 } from '../../../proto/gen/objects.ts'
+import { memoize } from '../../shared/base/memoize.ts'
 import { OWNER_LABEL, STACK_LABEL } from '../../shared/base/stack-labels.ts'
 import { DEFAULT_STOP_GRACE_NS } from './stop-timeout.ts'
 import { DEFAULT_RESTART_DELAY_MS } from './restart.ts'
 
 export function isSameTask(left: TaskSpec | undefined, right: TaskSpec | undefined): boolean {
   if (left === undefined || right === undefined) return left === right
-  return isDeepStrictEqual(left, right) || isDeepStrictEqual(normaliseSpec(left), normaliseSpec(right))
+  if (isDeepStrictEqual(left, right)) return true
+  // Most updates change the container, so the rest seldom has to be normalised.
+  if (!isDeepStrictEqual(runtimeMeaning(left), runtimeMeaning(right))) return false
+  return isDeepStrictEqual(meaningWithoutRuntime(left), meaningWithoutRuntime(right))
 }
 
 /** Returns true if changing one spec to the other would have no effect. */
@@ -55,10 +59,20 @@ export function isSameEndpoint(left: EndpointSpec | undefined, right: EndpointSp
   return isDeepStrictEqual(meaning(left), meaning(right))
 }
 
-function normaliseSpec({ runtime, resources, restart, placement, logDriver, networks, ...rest }: TaskSpec): unknown {
+/**
+ * During an update, the leader compares each old task with its service in every round. The key is the container's spec,
+ * because callers copy a task's spec to ignore some of its fields.
+ */
+const cachedContainerMeaning = memoize(containerMeaning)
+
+function runtimeMeaning({ runtime }: TaskSpec): unknown {
+  return runtime?.$case === 'container' ? cachedContainerMeaning(runtime.value) : runtime
+}
+
+function meaningWithoutRuntime(spec: TaskSpec): unknown {
+  const { runtime: _runtime, resources, restart, placement, logDriver, networks, ...rest } = spec
   return {
     ...rest,
-    runtime: runtime?.$case === 'container' ? containerMeaning(runtime.value) : runtime,
     resources: withoutEmpty({
       limits: resources?.limits,
       reservations: resources?.reservations,
@@ -79,7 +93,7 @@ function normaliseSpec({ runtime, resources, restart, placement, logDriver, netw
   }
 }
 
-function containerMeaning({ stopGracePeriodNs, init, mounts, secrets, configs, ...spec }: ContainerSpec): unknown {
+function containerMeaning({ stopGracePeriodNs, init, mounts, secrets, configs, ...spec }: ContainerSpec): object {
   return {
     ...(withoutEmpty({
       ...spec,
