@@ -15,7 +15,7 @@ import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { eventually } from '../kit/cluster.ts'
-import { startPair, type BenchEngine } from './kit/engines.ts'
+import { formSwarm, startPair, type BenchEngine } from './kit/engines.ts'
 import { alternate, rowsOf, timed } from './kit/rounds.ts'
 import { print } from './kit/rows.ts'
 
@@ -45,12 +45,6 @@ function writeProject(directory: string, base: string): void {
   const port = '{ target: 80, published: 8080, mode: host }'
   const peer = `{ image: '${REGISTRY}/app', ${SERVER}, ports: [${port}], deploy: ${deploy} }`
   writeFileSync(join(directory, 'swarm.yaml'), `services:\n  web: ${peer}\n`)
-}
-
-async function formSwarm([first, ...others]: readonly BenchEngine[]): Promise<void> {
-  await first!.docker('swarm', 'init', '--advertise-addr', first!.host.address)
-  const token = await first!.docker('swarm', 'join-token', '-q', 'worker')
-  for (const each of others) await each.docker('swarm', 'join', '--token', token, `${first!.host.address}:2377`)
 }
 
 /** Each node gets a registry on its loopback address, which dockerd trusts. They share one directory. */

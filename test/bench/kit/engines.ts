@@ -23,15 +23,17 @@ import { DOCKER, eventually, ROOT, runCommand, type CommandResult } from '../../
 
 const NAME = 'essbench'
 const CPU_ROOT = '/sys/fs/cgroup/cpuacct'
-const IMAGE = 'bench:1'
+export const IMAGE = 'bench:1'
 const NEWLINE = 10
+/** After a power cut, dockerd responds only when it has cleaned up its containers. */
+const START_TIMEOUT_MS = 300_000
 
 /** `scripts/install-test-packages.sh bench` unpacks dockerd 26.1 and containerd of Debian 13 here. */
 export const DOCKERD_26 = '/usr/local/lib/essaim-tests/dockerd-26/usr'
 
 /** Another checkout of Essaim, already built. If it is set, its essaimd is the peer instead of dockerd. */
 const OTHER_BUILD = process.env['ESSAIM_PEER']
-const PEER_KIND = OTHER_BUILD === undefined ? 'dockerd' : 'other'
+export const PEER_KIND = OTHER_BUILD === undefined ? 'dockerd' : 'other'
 
 const COMMANDS = {
   essaimd: [join(ROOT, 'bin/essaimd')],
@@ -41,7 +43,8 @@ const COMMANDS = {
 
 export class BenchEngine {
   readonly kind: keyof typeof COMMANDS
-  readonly host: Host
+  /** `BenchNetwork.startAgain` replaces it. */
+  host: Host
   readonly socket: string
   readonly #agent = new Agent({ keepAlive: true, maxSockets: 4 })
   #daemon: ChildProcess | undefined
@@ -84,10 +87,11 @@ export class BenchEngine {
         logFile,
       },
     )
-    await eventually(`${this.kind} to respond (log: ${logFile})`, async () => {
+    const responds = async (): Promise<boolean> => {
       if (this.#daemon?.exitCode !== null) throw new Error(readFileSync(logFile, 'utf8').slice(-2_000))
       return (await this.api('GET', '/_ping')).status === 200
-    })
+    }
+    await eventually(`${this.kind} to respond (log: ${logFile})`, responds, START_TIMEOUT_MS)
   }
 
   get #cpuDirectory(): string {
@@ -174,6 +178,36 @@ export interface BenchPair extends AsyncDisposable {
 
 /** Starts both engines and imports the image. Disposing the result removes everything. */
 export async function startPair(options: { readonly peer?: boolean } = {}): Promise<BenchPair> {
+  const network = await startNetwork()
+  try {
+    const ours = await network.add('essaimd')
+    // Callers that pass `peer: false` do not use the peer.
+    const peer = options.peer === false ? ours : await network.add(PEER_KIND)
+    return {
+      ours,
+      peer,
+      image: IMAGE,
+      directory: network.directory,
+      addEssaimd: () => network.add('essaimd'),
+      addPeer: () => network.add(PEER_KIND),
+      [Symbol.asyncDispose]: () => network[Symbol.asyncDispose](),
+    }
+  } catch (error) {
+    await network[Symbol.asyncDispose]()
+    throw error
+  }
+}
+
+export interface BenchNetwork extends AsyncDisposable {
+  readonly directory: string
+  /** Starts an engine on its own host, and imports the image. */
+  add(kind: BenchEngine['kind']): Promise<BenchEngine>
+  /** Starts an engine again after `host.kill()`. Only its disk and its count of CPU time are preserved. */
+  startAgain(engine: BenchEngine): Promise<void>
+}
+
+/** Starts a network without hosts. Disposing the result removes everything. */
+export async function startNetwork(): Promise<BenchNetwork> {
   const directory = mkdtempSync(join(tmpdir(), `${NAME}-`))
   const sharedRunDir = `/run/${NAME}`
   mkdirSync(sharedRunDir, { recursive: true })
@@ -206,25 +240,33 @@ export async function startPair(options: { readonly peer?: boolean } = {}): Prom
     await engine.importImage(archive)
     return engine
   }
+  const startAgain = async (engine: BenchEngine): Promise<void> => {
+    engine.host = await network.addHost(engine.host.name, Number(engine.host.address.split('.')[3]))
+    await engine.start()
+  }
   try {
     await network.start()
     const archive = await busyboxArchive(directory)
-    const ours = await add('essaimd', archive)
-    // Callers that pass `peer: false` do not use the peer.
-    const peer = options.peer === false ? ours : await add(PEER_KIND, archive)
-    return {
-      ours,
-      peer,
-      image: IMAGE,
-      directory,
-      addEssaimd: () => add('essaimd', archive),
-      addPeer: () => add(PEER_KIND, archive),
-      [Symbol.asyncDispose]: dispose,
-    }
+    return { directory, add: (kind) => add(kind, archive), startAgain, [Symbol.asyncDispose]: dispose }
   } catch (error) {
     await dispose()
     throw error
   }
+}
+
+/** Forms a swarm. The first `managers` nodes become its managers. */
+export async function formSwarm(nodes: readonly BenchEngine[], managers = 1): Promise<void> {
+  const first = nodes[0]!
+  await first.docker('swarm', 'init', '--advertise-addr', first.host.address)
+  for (const node of nodes.slice(1)) {
+    const role = nodes.indexOf(node) < managers ? 'manager' : 'worker'
+    const token = await first.docker('swarm', 'join-token', '-q', role)
+    await node.docker('swarm', 'join', '--token', token, `${first.host.address}:2377`)
+  }
+  await eventually('all nodes to be ready', async () => {
+    const states = await first.docker('node', 'ls', '--format', '{{.Status}}')
+    return states.split('\n').filter((state) => state === 'Ready').length === nodes.length
+  })
 }
 
 async function busyboxArchive(directory: string): Promise<string> {

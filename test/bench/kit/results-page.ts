@@ -5,8 +5,8 @@
  *     <!-- end -->
  *
  * `bench` has the arguments of the benchmark. `peer` names the other column; `beside` does so for one that is no
- * competitor. `without` is a regular expression for the rows that the page leaves out. The parts `run` and
- * `start-times` are summaries.
+ * competitor. `without` is a regular expression for the rows that the page leaves out. The parts `run`,
+ * `start-times` and `cluster-times` are summaries.
  */
 import { plotGrowth, plotRatios } from './plots.ts'
 import type { Row } from './rows.ts'
@@ -72,14 +72,25 @@ export function plotRows(rows: readonly Row[], { other = '', isPeer }: Section):
   return isPeer && rows.filter(({ ratio }) => ratio).length > 1 ? plotRatios(rows, other) : undefined
 }
 
+function formatBesidePeer(rows: readonly Row[], rowName: string, peer: string): string {
+  const found = rows.find(({ name }) => name === rowName)
+  if (found?.peer == null) throw new Error(`the benchmark has no row "${rowName}" with a peer`)
+  const format = (value: number): string => `${Number(value.toPrecision(2))} ${found.unit}`
+  return `${format(found.value)} (${peer}: ${format(found.peer)})`
+}
+
 /** Returns the README's sentences about the benchmark `start`. */
 export function formatStartTimes(rows: readonly Row[], peer: string): string {
-  const [run, fifty] = ['docker run --rm busybox true', 'service create --replicas 50 to all running'].map(
-    (rowName) => {
-      const found = rows.find(({ name }) => name === rowName)
-      if (found?.peer == null) throw new Error(`the benchmark start has no row "${rowName}" with a peer`)
-      return `${Number(found.value.toPrecision(2))} s (${peer}: ${Number(found.peer.toPrecision(2))} s)`
-    },
-  )
-  return `  \`docker run\` takes ${run ?? ''}. Fifty replicas of a service run after ${fifty ?? ''}.`
+  const run = formatBesidePeer(rows, 'docker run --rm busybox true', peer)
+  const fifty = formatBesidePeer(rows, 'service create --replicas 50 to all running', peer)
+  return `  On one node, \`docker run\` takes ${run}. Fifty replicas of a service run after ${fifty}.`
+}
+
+/** Returns the README's sentences about the benchmark `cluster`, at its default size. */
+export function formatClusterTimes(rows: readonly Row[]): string {
+  const quote = (rowName: string): string => formatBesidePeer(rows, rowName, 'Swarm')
+  return [
+    `  On five nodes that share one machine, ten stacks deploy in ${quote('deploy all stacks')} and update in ${quote('update all stacks')}.`,
+    `  When they are idle, the leader's CPU time is ${quote('idle leader: CPU')}, and a worker's ${quote('idle worker: CPU')}.`,
+  ].join('\n')
 }
