@@ -8,6 +8,8 @@ import { join } from 'node:path'
 import { after, before, test } from 'node:test'
 import { writeDemoRootfs } from '../../deploy/quickstart/demo-image.ts'
 import { VERSION } from '../../src/cli/version.ts'
+import type { StackSpecs } from '../../src/shared/api-types/releases.ts'
+import { OLDEST_LEVEL } from '../../src/shared/base/feature-level.ts'
 import { eventually, ROOT } from '../kit/cluster.ts'
 import { importServers, NODE_MOUNTS, SERVER_HEALTH } from '../kit/graceful-server.ts'
 import { buildPrevious } from '../kit/previous-build.ts'
@@ -48,6 +50,11 @@ const onEach = (script: string): Promise<string[]> => Promise.all(all.machines.m
 const readVersions = (): Promise<string[]> => onEach('essaim version --format {{.Server.Version}} | sed s/.*essaim.//')
 const listUrls = (): readonly string[] =>
   all.machines.flatMap(({ address }) => [`http://${address}/`, `http://${address}:8081/`])
+
+async function readFeatureLevel(): Promise<number | undefined> {
+  const reply = await all.machines[0]!.run('curl -sSf --unix-socket /run/essaim.sock http://essaim/stacks/shop')
+  return (JSON.parse(reply) as StackSpecs).FeatureLevel
+}
 
 async function listWorkloads() {
   return {
@@ -112,6 +119,7 @@ test(`a cluster of ${PREVIOUS_COMMIT} tries this build, deploys, and rolls back 
   await deploy('essaim', 'before')
   assert.deepEqual(await listWorkloads(), workloads, 'an unchanged project keeps its tasks')
   await deploy('essaim', 'trial')
+  assert.equal(await readFeatureLevel(), OLDEST_LEVEL, 'new formats wait for the end of the trial')
 
   await upgradeUnderLoad('--undo')
   assert.deepEqual(await readVersions(), oldVersions)
