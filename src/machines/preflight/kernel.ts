@@ -17,6 +17,11 @@ interface Feature {
   readonly optional?: true
 }
 
+/** @param choice the expression that numbers the connections */
+const toBalancingProbe = (choice: string): string => `nft 'table ip probe {
+  chain out { type nat hook output priority -100; dnat to ${choice} mod 2 map { 0 : 127.0.0.1, 1 : 127.0.0.2 }; }
+}'`
+
 const NAT = `nft 'table ip probe {
   map m { type inet_proto . inet_service : ipv4_addr . inet_service; }
   chain pre { type nat hook prerouting priority dstnat; dnat ip to meta l4proto . th dport map @m; }
@@ -70,9 +75,15 @@ const FEATURES: readonly Feature[] = [
     remedy: 'modprobe -a nf_tables nft_chain_nat nft_nat nft_ct nft_limit nft_reject_ipv4',
   },
   {
+    name: 'nftables with balancing',
+    purpose: 'services with several replicas',
+    script: `${toBalancingProbe('numgen inc')} || ${toBalancingProbe('jhash meta random')}`,
+    remedy: 'modprobe nft_numgen',
+  },
+  {
     name: 'nftables with numgen',
     purpose: 'load balancing in turns instead of at random',
-    script: `nft 'table ip probe { chain c { numgen inc mod 2 == 0 accept; }; }'`,
+    script: toBalancingProbe('numgen inc'),
     remedy: 'modprobe nft_numgen',
     optional: true,
   },
