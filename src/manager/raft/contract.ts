@@ -118,9 +118,9 @@ export type RaftStart =
   | { readonly mode: 'force-new-cluster' }
 
 export interface RaftTimings {
-  /** Default 50. A late tick counts once: missed ticks are not made up for. */
+  /** Default 50. Ticks that are missed in a pause of the process are not made up for. */
   readonly tickMs: number
-  /** Default 100. */
+  /** Default 200. */
   readonly heartbeatMs: number
   /** Default 600, and at least ten round trips. Each election timeout is random in [electionMs, 2 × electionMs). */
   readonly electionMs: number
@@ -230,8 +230,8 @@ export interface RaftNode {
   /** Returns the last known status without waiting. */
   status(): RaftStatus
   /**
-   * Returns for how long the node has made no progress, in milliseconds (stall.ts). Always 0 if it runs on the caller's
-   * thread.
+   * Returns for how long the node has made no progress, in milliseconds (stall.ts). Only these calls observe it, so
+   * call it regularly. Always 0 if the node runs on the caller's thread.
    */
   stalledMs(): number
   /**

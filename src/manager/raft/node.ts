@@ -3,7 +3,7 @@
  * thread.
  */
 import { Worker } from 'node:worker_threads'
-import { systemClock, type Timer } from '../../shared/base/clock.ts'
+import { systemClock } from '../../shared/base/clock.ts'
 import { messageOf } from '../../shared/base/errors.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import type {
@@ -52,11 +52,6 @@ function defaultThreadUrl(): URL {
   return new URL(isSource ? './thread.ts' : './raft-thread.js', import.meta.url)
 }
 
-/** Interval between checks whether the node makes progress. */
-const STALL_TICK_MS = 250
-/** The agents of a single manager have no other one to move to. */
-const ALONE_STALL_TICK_MS = 1_000
-
 interface Waiting {
   resolve(value: unknown): void
   reject(error: Error): void
@@ -81,7 +76,9 @@ class ThreadedRaftNode implements RaftNode {
    */
   #work: Promise<void> | undefined
   readonly #stall = new StallWatch()
-  #stallTimer: Timer | undefined
+  /** The thread raises this counter. */
+  readonly #pulses = new Int32Array(new SharedArrayBuffer(Int32Array.BYTES_PER_ELEMENT))
+  readonly #clock = systemClock()
 
   constructor(options: RaftNodeOptions) {
     this.#options = options
@@ -111,7 +108,7 @@ class ThreadedRaftNode implements RaftNode {
     if (this.#state !== 'new') return
     this.#state = 'running'
     const { stateMachine: _machine, events: _events, logger: _logger, threadUrl, ...settings } = this.#options
-    const worker = new Worker(threadUrl ?? defaultThreadUrl(), { name: 'raft' })
+    const worker = new Worker(threadUrl ?? defaultThreadUrl(), { name: 'raft', workerData: this.#pulses })
     this.#worker = worker
     worker.on('message', (message: FromThread) => this.#receive(message))
     worker.on('error', (error) => this.#threadEnded(error instanceof Error ? error : new Error(messageOf(error))))
@@ -126,20 +123,10 @@ class ThreadedRaftNode implements RaftNode {
       await worker.terminate()
       throw error
     }
-    this.#watchProgress()
-  }
-
-  #watchProgress(): void {
-    const tickMs = this.#status.members.length === 1 ? ALONE_STALL_TICK_MS : STALL_TICK_MS
-    this.#stallTimer = systemClock().after(tickMs, () => {
-      this.#stall.tick(tickMs, this.#status.commitIndex, this.#applied)
-      this.#watchProgress()
-    })
   }
 
   async stop(): Promise<void> {
     if (this.#state !== 'running') return
-    this.#stallTimer?.clear()
     try {
       const done = this.#call('stop', undefined)
       this.#state = 'stopping'
@@ -172,10 +159,7 @@ class ThreadedRaftNode implements RaftNode {
   }
 
   #receive(message: FromThread): void {
-    this.#stall.heard()
     switch (message.kind) {
-      case 'pulse':
-        break
       case 'started':
         this.#port = message.raftPort
         if (message.error !== undefined) this.#starting?.reject(errorFromWire(message.error))
@@ -400,7 +384,9 @@ class ThreadedRaftNode implements RaftNode {
   }
 
   stalledMs(): number {
-    return this.#stall.stalledMs
+    const pulses = Atomics.load(this.#pulses, 0)
+    const progress = { pulses, commitIndex: this.#status.commitIndex, appliedIndex: this.#applied }
+    return this.#stall.check(progress, this.#clock.monotonicMs())
   }
 
   onStateChange(listener: (status: RaftStatus) => void): () => void {

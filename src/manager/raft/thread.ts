@@ -2,7 +2,7 @@
  * The Raft thread: runs the driver, its log and its network, separate from the manager's heap. Entry point of
  * `dist/raft-thread.js`.
  */
-import { parentPort, type MessagePort } from 'node:worker_threads'
+import { parentPort, workerData, type MessagePort } from 'node:worker_threads'
 import { systemClock } from '../../shared/base/clock.ts'
 import { systemRandom } from '../../shared/base/ids.ts'
 import type { Logger } from '../../shared/base/logger.ts'
@@ -22,11 +22,13 @@ import {
 import { ChunkStreams } from './thread/streams.ts'
 import { createTcpTransport } from './transport/index.ts'
 
-/** Interval of the status reports that are not caused by an event. They also show that the thread is running. */
-const STATUS_MS = 500
+/** Interval of the status reports that are not caused by an event, and of the pulse. */
+const STATUS_MS = 1_000
 
 class RaftThread {
   readonly #port: MessagePort
+  /** A counter in shared memory that shows that this thread is running. A message would wake the manager's thread. */
+  readonly #pulses: Int32Array
   readonly #streams: ChunkStreams
   readonly #clock = systemClock()
   #driver: RaftDriver | undefined
@@ -47,8 +49,9 @@ class RaftThread {
   #results: ProposalResult[] = []
   #reported = ''
 
-  constructor(port: MessagePort) {
+  constructor(port: MessagePort, pulses: Int32Array) {
     this.#port = port
+    this.#pulses = pulses
     this.#streams = new ChunkStreams((message, transfer) => port.postMessage(message, [...transfer]))
     port.on('message', (message: ToThread) => this.#receive(message))
   }
@@ -153,7 +156,7 @@ class RaftThread {
       driver.onStateChange(() => this.#report())
       this.#clock.every(STATUS_MS, () => {
         this.#report()
-        this.#post({ kind: 'pulse' })
+        Atomics.add(this.#pulses, 0, 1)
       })
       this.#post({ kind: 'started', raftPort: driver.raftPort, error: undefined })
     } catch (error) {
@@ -267,4 +270,4 @@ class RaftThread {
   }
 }
 
-if (parentPort !== null) new RaftThread(parentPort)
+if (parentPort !== null) new RaftThread(parentPort, workerData as Int32Array)

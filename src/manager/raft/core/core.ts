@@ -15,7 +15,6 @@ import {
   tickLeader,
 } from './leader.ts'
 import { applyChange, decodeChange, encodeChange, findMember, type ConfigurationChange } from './configuration.ts'
-import { Progress } from './progress.ts'
 import { becomeFollower, CoreState } from './state.ts'
 import {
   message,
@@ -32,6 +31,9 @@ import {
 
 /** One heartbeat may be in flight, and one response may be late. */
 const MAX_MISSED_HEARTBEATS = 2
+
+/** A heartbeat is overdue when it is this many ticks late. One of them covers the phase of the follower's own ticks. */
+const OVERDUE_TICKS = 2
 
 export interface Proposed {
   readonly index: number
@@ -52,10 +54,27 @@ export class RaftCore extends CoreState {
 
   // Inputs.
 
-  /** Advances time by one tick. A late tick counts once: the driver does not make up for missed ticks. */
+  /** Advances time by one tick. The driver does not make up for the ticks that it misses in a pause. */
   tick(): void {
     if (this.role === 'leader') tickLeader(this)
     else tickElection(this)
+  }
+
+  /**
+   * Returns the number of ticks that the caller may sleep through, and then count together. Infinity if none matters.
+   *
+   * A follower sleeps only until a heartbeat is overdue. The rest of its timeout passes tick by tick, so that a pause
+   * of its own process cannot start an election.
+   */
+  ticksUntilDue(): number {
+    const { heartbeatTicks, electionTicks } = this.options
+    if (this.role === 'leader') {
+      if (this.configuration.length === 1) return Infinity
+      return Math.max(1, Math.min(heartbeatTicks - this.heartbeatElapsed, electionTicks - this.electionElapsed))
+    }
+    if (this.leader === 0 || this.suspicionTicks >= 0) return 1
+    const overdueTicks = Math.min(heartbeatTicks + OVERDUE_TICKS, Math.floor(electionTicks / 2))
+    return Math.max(1, overdueTicks - this.electionElapsed)
   }
 
   /** Handles a message from a peer. */
@@ -190,13 +209,16 @@ export class RaftCore extends CoreState {
     progress.probeSent = true
   }
 
-  /** Leader only: returns the voter with the most complete log. Voters that respond are preferred. */
+  /**
+   * Leader only: returns the voter with the most complete log. Voters that respond are preferred, and of equal ones the
+   * voter that has responded last.
+   */
   bestSuccessor(): number | undefined {
     const candidates = [...this.progress].filter(([raftId]) => raftId !== this.id && this.voters.includes(raftId))
     const responding = candidates.filter(([, { missedHeartbeats }]) => missedHeartbeats <= MAX_MISSED_HEARTBEATS)
-    let best: readonly [number, Progress] | undefined
-    for (const candidate of responding.length > 0 ? responding : candidates)
-      if (best === undefined || candidate[1].match > best[1].match) best = candidate
+    const [best] = (responding.length > 0 ? responding : candidates).toSorted(
+      ([, left], [, right]) => right.match - left.match || left.missedHeartbeats - right.missedHeartbeats,
+    )
     return best?.[0]
   }
 

@@ -45,8 +45,9 @@
  * 4. For a `write.snapshot`: restore the state machine from that snapshot before applying anything else.
  * 5. Call `takeCommitted()` and apply the entries, in order, each once.
  * 6. While `hasUnannouncedCommit`, call `announceCommit` within a few milliseconds.
- * 7. Call `tick` at a steady pace (a late tick counts once), `unreachable` when a connection breaks, `snapshotSent`
- *    when a snapshot message was sent or failed, and `compact` when a snapshot of this member is on disk.
+ * 7. Call `tick` once for each tick of time, but never for more than `ticksUntilDue()` of them together.
+ * 8. Call `unreachable` when a connection breaks, `snapshotSent` when a snapshot message was sent or failed, and
+ *    `compact` when a snapshot of this member is on disk.
  *
  * A candidate asks for votes while its own vote is still being written. If it crashes then, it must not receive the
  * responses after its restart, because its log may have lost entries. So connections end with the process, and messages

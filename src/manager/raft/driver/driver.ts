@@ -19,8 +19,8 @@ import {
 import { MemberChanges } from './member-changes.ts'
 import {
   electionTicks,
-  ALONE_TICK_MS,
   ANNOUNCE_COMMIT_MS,
+  LONGEST_SLEEP_MS,
   MAX_INFLIGHT_APPENDS,
   MAX_MESSAGE_BYTES,
   MAX_PENDING_BYTES,
@@ -36,6 +36,7 @@ import { Reads } from './reads.ts'
 import { RaftSnapshots } from './snapshots.ts'
 import { planStart } from './start.ts'
 import { leaderOf, toStatus, Watcher } from './status.ts'
+import { Ticker } from './ticker.ts'
 import { Waits } from './waits.ts'
 
 export class RaftDriver implements RaftNode {
@@ -48,13 +49,12 @@ export class RaftDriver implements RaftNode {
   readonly #membership: MemberChanges
   readonly #application: Application
   readonly #peers: RaftPeers
+  readonly #ticker: Ticker
   #snapshots: RaftSnapshots | undefined
   #core: RaftCore | undefined
   #store: LogStore | undefined
   #keys: RaftKeys
   #port = 0
-  #ticker: Timer | undefined
-  #tickMs = 0
   #announceTimer: Timer | undefined
   #state: 'new' | 'starting' | 'running' | 'stopped' = 'new'
   #isScheduled = false
@@ -72,10 +72,11 @@ export class RaftDriver implements RaftNode {
     this.waits = new Waits(components.clock)
     this.#proposals = new Proposals(components.clock)
     const firstContext = components.random.below(2 ** 31) * 2 ** 20
-    this.#reads = new Reads(components.clock, 2 * this.settings.timings.heartbeatMs, firstContext)
+    this.#reads = new Reads(components.clock, this.settings.timings.heartbeatMs, firstContext)
     this.#membership = new MemberChanges(this)
     this.#application = new Application(this)
     this.#peers = new RaftPeers(this)
+    this.#ticker = new Ticker(components.clock, this.settings.timings.tickMs, (count) => this.#tick(count))
   }
 
   /** @throws unavailable `raft-stopped` if the driver is not running */
@@ -149,7 +150,6 @@ export class RaftDriver implements RaftNode {
     }
     this.#state = 'running'
     this.#peers.update()
-    this.#setPace()
     // A member starts no election before it has applied all membership changes that it knows are committed.
     this.#application.applyCommitted()
     if (this.core.voters.length === 1) this.core.campaign()
@@ -175,7 +175,7 @@ export class RaftDriver implements RaftNode {
   async stop(): Promise<void> {
     if (this.#state === 'stopped') return
     this.#state = 'stopped'
-    this.#ticker?.clear()
+    this.#ticker.stop()
     this.#announceTimer?.clear()
     this.#failAll(stopped())
     await this.components.transport.stop()
@@ -195,7 +195,7 @@ export class RaftDriver implements RaftNode {
    */
   fatal(error: unknown): void {
     if (this.#state === 'stopped') return
-    this.#ticker?.clear()
+    this.#ticker.stop()
     this.#announceTimer?.clear()
     this.#state = 'stopped'
     this.#failAll(stopped())
@@ -206,30 +206,18 @@ export class RaftDriver implements RaftNode {
 
   // Inputs.
 
-  /**
-   * Slows down the ticks while this is the only member and the leader. It then has no peers and no elections, and ticks
-   * only check deadlines.
-   */
-  #setPace(): void {
-    const leadsItself = this.core.role === 'leader' && this.core.configuration.length === 1
-    const tickMs = leadsItself ? ALONE_TICK_MS : this.settings.timings.tickMs
-    if (tickMs === this.#tickMs) return
-    this.#tickMs = tickMs
-    this.#ticker?.clear()
-    this.#ticker = this.components.clock.every(tickMs, () => this.#tick())
-  }
-
-  #tick(): void {
+  #tick(count: number): void {
     if (this.#state !== 'running') return
-    this.core.tick()
+    for (let counted = 0; counted < count; counted += 1) this.core.tick()
     this.#proposals.expire()
     this.#reads.tick()
     this.#peers.tick()
-    this.#round()
+    this.schedule()
   }
 
   #onMessages(messages: readonly Message[]): void {
     if (this.#state !== 'running') return
+    this.#ticker.catchUp()
     this.schedule()
     for (const incoming of messages) {
       refuseImplausible(this.core, incoming)
@@ -244,6 +232,7 @@ export class RaftDriver implements RaftNode {
 
   #onUnreachable(raftId: number): void {
     if (this.#state !== 'running') return
+    this.#ticker.catchUp()
     this.core.unreachable(raftId)
     this.schedule()
   }
@@ -260,7 +249,7 @@ export class RaftDriver implements RaftNode {
   #onRemoved(): void {
     if (this.#removed || this.#state !== 'running') return
     this.#removed = true
-    this.#ticker?.clear()
+    this.#ticker.stop()
     this.#notify()
     this.components.events.onRemoved()
   }
@@ -303,9 +292,15 @@ export class RaftDriver implements RaftNode {
       this.waits.check()
       if (this.core.hasReady()) this.schedule()
       if (this.core.hasUnannouncedCommit) this.#announceSoon()
-      if (this.#state === 'running' && !this.#removed) this.#setPace()
+      this.#ticker.sleepFor(this.#ticksUntilDue())
       this.#notify()
     })
+  }
+
+  #ticksUntilDue(): number {
+    // A read that has failed or was lost is repeated at a tick.
+    if (this.#reads.isWaiting) return 1
+    return Math.min(this.core.ticksUntilDue(), Math.ceil(LONGEST_SLEEP_MS / this.settings.timings.tickMs))
   }
 
   #announceSoon(): void {

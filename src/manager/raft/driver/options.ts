@@ -23,14 +23,18 @@ export type DriverSettings = Pick<RaftSettings, 'self' | 'start' | 'keys' | 'tim
   readonly segmentBytes?: number
 }
 
-/** Time between ticks while this is the only member and the leader. */
-export const ALONE_TICK_MS = 500
+/** The core of a single member needs no ticks, but the deadlines of requests must still be checked. */
+export const LONGEST_SLEEP_MS = 1_000
 /**
  * How long a new commit index waits for entries with which it can be sent. Short enough for followers not to notice,
  * and longer than the pause between the proposals of a busy client.
  */
 export const ANNOUNCE_COMMIT_MS = 5
-const DEFAULT_TIMINGS: RaftTimings = { tickMs: 50, heartbeatMs: 100, electionMs: 600 }
+/**
+ * Heartbeats are most of an idle manager's work. Three in each election timeout are enough: TCP repeats lost ones, and
+ * a follower that misses them alone loses its pre-vote.
+ */
+const DEFAULT_TIMINGS: RaftTimings = { tickMs: 50, heartbeatMs: 200, electionMs: 600 }
 const DEFAULT_TUNING: RaftTuning = { snapshotEntries: 10_000, snapshotBytes: 64 << 20, keptEntries: 500 }
 
 export interface ResolvedSettings extends DriverSettings {

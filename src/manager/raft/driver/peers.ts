@@ -103,6 +103,7 @@ export class RaftPeers {
     return components.clock.monotonicMs() - heard < settings.timings.electionMs
   }
 
+  /** Call this whenever ticks have passed. Without a leader, they pass one by one. */
   tick(): void {
     this.#leaderlessTicks = this.#host.core.leader === 0 ? this.#leaderlessTicks + 1 : 0
     this.#dropTemporaryPeers()

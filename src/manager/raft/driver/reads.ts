@@ -30,6 +30,10 @@ export class Reads {
     this.#retryMs = retryMs
   }
 
+  get isWaiting(): boolean {
+    return this.#round !== undefined || this.#waiting.length > 0 || this.#confirmed.length > 0
+  }
+
   add(signal?: AbortSignal): Promise<number> {
     if (signal?.aborted === true) return Promise.reject(signal.reason as Error)
     return new Promise((resolve, reject) => {
@@ -78,7 +82,7 @@ export class Reads {
 
   /** Rejects reads past their deadline, and repeats failed or lost rounds. */
   tick(): void {
-    if (this.#round === undefined && this.#waiting.length === 0 && this.#confirmed.length === 0) return
+    if (!this.isWaiting) return
     const now = this.#clock.monotonicMs()
     if (this.#round !== undefined && now - this.#round.startedMs >= this.#retryMs) {
       this.#waiting.unshift(...this.#round.readers)

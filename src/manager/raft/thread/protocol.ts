@@ -61,8 +61,6 @@ export type FromThread =
   | { readonly kind: 'snapshot-needed'; readonly id: number }
   | { readonly kind: 'restore'; readonly id: number; readonly index: number; readonly stream: number }
   | { readonly kind: 'status'; readonly status: RaftStatus }
-  /** Shows that the thread is running. */
-  | { readonly kind: 'pulse' }
   | { readonly kind: 'fatal'; readonly error: WireError }
   | { readonly kind: 'removed' }
   | {

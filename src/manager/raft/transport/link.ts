@@ -21,7 +21,6 @@ const LAST_PAUSE_MS = 1000
  * considers it open.
  */
 const SILENCE_MS = 2000
-const CHECK_MS = 500
 /** The timeouts for a distant peer are longer by this many round trips. */
 const EXTRA_ROUND_TRIPS = 4
 
@@ -46,7 +45,6 @@ export class PeerLink {
   #stopped = false
   #pauseMs = FIRST_PAUSE_MS
   #retry: Timer | undefined
-  #check: Timer | undefined
   #lastResponseMs = 0
   /** The last measured value. It outlasts the connection. */
   roundTripMs = 0
@@ -91,12 +89,17 @@ export class PeerLink {
     this.#pauseMs = FIRST_PAUSE_MS
     this.#lastResponseMs = this.#host.clock.monotonicMs()
     socket.write(framed(encodeHello(this.#host.self(), this.peer.raftId, 'messages', this.#host.recoveredAtMs)))
-    this.#check = this.#host.clock.every(CHECK_MS, () => {
-      this.roundTripMs = roundTripMs(socket)
-      if (this.#host.clock.monotonicMs() - this.#lastResponseMs > SILENCE_MS + EXTRA_ROUND_TRIPS * this.roundTripMs)
-        socket.destroy(new Error('the peer does not respond'))
-    })
     this.#host.onUp(this.peer)
+  }
+
+  /** Measures the round trip, and closes a silent connection. Call this about twice a second. */
+  check(): void {
+    const socket = this.#socket
+    if (!this.#isOpen || socket === undefined) return
+    this.roundTripMs = roundTripMs(socket)
+    const silenceMs = this.#host.clock.monotonicMs() - this.#lastResponseMs
+    if (silenceMs > SILENCE_MS + EXTRA_ROUND_TRIPS * this.roundTripMs)
+      socket.destroy(new Error('the peer does not respond'))
   }
 
   #received(reader: FrameReader, chunk: Buffer): void {
@@ -114,7 +117,6 @@ export class PeerLink {
     const wasOpen = this.#isOpen
     this.#isOpen = false
     this.#socket = undefined
-    this.#check?.clear()
     if (this.#stopped) return
     const jitterMs = this.#host.random.below(this.#pauseMs)
     this.#retry = this.#host.clock.after(this.#pauseMs + jitterMs, () => this.#connect())
@@ -134,7 +136,6 @@ export class PeerLink {
   stop(): void {
     this.#stopped = true
     this.#retry?.clear()
-    this.#check?.clear()
     this.#isOpen = false
     this.#socket?.destroy()
     this.#socket = undefined

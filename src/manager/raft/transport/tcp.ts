@@ -26,8 +26,10 @@ import {
 } from './sockets.ts'
 import { FrameReader, MAX_FRAME_BYTES, framed, fromWire } from './wire.ts'
 
-/** Interval at which the accepting side sends an empty frame, to show that it is running. See link.ts. */
-const SIGN_OF_LIFE_MS = 500
+/**
+ * Interval at which the accepting side sends an empty frame to show that it is running, and the other side checks that.
+ */
+const CHECK_MS = 500
 const wrongSender = (): Error =>
   invalidArgument('raft-message-refused', 'the peer sent a message with the id of another member')
 /** An empty frame. */
@@ -66,6 +68,8 @@ class TcpTransport implements Transport {
   #events: TransportEvents | undefined
   #listener: RaftListener | undefined
   #port = 0
+  /** One timer serves all connections, so that the thread wakes only once. It starts with the first of them. */
+  #checks: Timer | undefined
   /** Number of accepted snapshot connections, by member. */
   readonly #snapshots = new Map<number, number>()
   readonly #warnings: RateLimit
@@ -91,6 +95,8 @@ class TcpTransport implements Transport {
 
   async stop(): Promise<void> {
     this.#events = undefined
+    this.#checks?.clear()
+    this.#checks = undefined
     for (const link of this.#links.values()) link.stop()
     this.#links.clear()
     for (const socket of this.#accepted) socket.destroy()
@@ -137,6 +143,13 @@ class TcpTransport implements Transport {
     return this.#options.recoveredAtMs ?? 0
   }
 
+  #startChecks(): void {
+    this.#checks ??= this.#options.clock.every(CHECK_MS, () => {
+      for (const { socket } of this.#incoming.values()) if (socket.writable) socket.write(SIGN_OF_LIFE)
+      for (const link of this.#links.values()) link.check()
+    })
+  }
+
   // Outgoing.
 
   setPeers(peers: readonly Member[]): void {
@@ -150,6 +163,7 @@ class TcpTransport implements Transport {
     }
     for (const [raftId, peer] of desired)
       if (!this.#links.has(raftId)) this.#links.set(raftId, new PeerLink(this.#linkHost(), peer))
+    if (desired.size > 0) this.#startChecks()
   }
 
   #linkHost(): LinkHost {
@@ -357,9 +371,8 @@ class TcpTransport implements Transport {
     const previous = this.#incoming.get(peer.raftId)
     this.#incoming.set(peer.raftId, { socket, address: peer.address })
     previous?.socket.destroy()
-    const alive = this.#options.clock.every(SIGN_OF_LIFE_MS, () => socket.write(SIGN_OF_LIFE))
+    this.#startChecks()
     socket.once('close', () => {
-      alive.clear()
       if (this.#incoming.get(peer.raftId)?.socket !== socket) return
       this.#incoming.delete(peer.raftId)
       this.#events?.onUnreachable(peer.raftId)

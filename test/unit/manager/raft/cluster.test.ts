@@ -83,6 +83,55 @@ test('a reset connection to the leader causes an election well within the timeou
   assert.ok(cluster.clock.monotonicMs() - before < 300, 'the election waited for the timeout')
 })
 
+/** Forms a cluster, and lets it rest until a moment that depends on the seed, so that all phases of its timers occur. */
+async function formResting(seed: number): Promise<SimCluster> {
+  const cluster = new SimCluster({ seed })
+  await cluster.form(3)
+  await cluster.clock.run(1_000 + 20 * seed)
+  return cluster
+}
+
+const SEEDS = Array.from({ length: 10 }, (_, seed) => seed)
+
+test('after a reset, the followers take turns although they were asleep, so one election is enough', async () => {
+  for (const seed of SEEDS) {
+    const cluster = await formResting(seed)
+    const { term } = cluster.driver(1).status()
+    cluster.crash(1, false)
+    assert.ok(await cluster.clock.runUntil(() => cluster.leader() !== undefined, 300), `seed ${seed}`)
+    assert.equal(cluster.leader()?.driver.status().term, term + 1)
+  }
+})
+
+test('a follower gives up a silent leader within two election timeouts, but not before the first', async () => {
+  for (const seed of SEEDS) {
+    const cluster = await formResting(seed)
+    await cluster.settle(cluster.driver(1).propose(bytes('the last message')), 1_000)
+    cluster.nodes.get(1)?.machineState.stop()
+    const hasGivenUp = (): boolean => [2, 3].some((raftId) => cluster.driver(raftId).status().leader?.raftId !== 1)
+    assert.equal(await cluster.clock.runUntil(hasGivenUp, 500), false, `seed ${seed}`)
+    assert.equal(await cluster.clock.runUntil(hasGivenUp, 700), true, `seed ${seed}`)
+  }
+})
+
+test('a pause of all members starts no election, even if the followers resume first', async () => {
+  for (const seed of SEEDS) {
+    const cluster = await formResting(seed)
+    const leaders: (number | undefined)[] = []
+    for (const raftId of [1, 2, 3]) cluster.driver(raftId).onStateChange(({ leader }) => leaders.push(leader?.raftId))
+    for (const node of cluster.nodes.values()) node.machineState.stop()
+    await cluster.clock.run(10_000)
+    for (const raftId of [2, 3]) cluster.nodes.get(raftId)?.machineState.goOn()
+    await cluster.clock.run(150)
+    cluster.nodes.get(1)?.machineState.goOn()
+    await cluster.clock.run(2_000)
+    assert.deepEqual(
+      leaders.filter((raftId) => raftId !== 1),
+      [],
+    )
+  }
+})
+
 test('a node that was away for long is brought back by a snapshot', async () => {
   const cluster = new SimCluster({ seed: 6, tuning: { snapshotEntries: 50, keptEntries: 5 } })
   await cluster.form(3)

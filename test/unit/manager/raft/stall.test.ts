@@ -1,45 +1,44 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { StallWatch } from '../../../../src/manager/raft/stall.ts'
+import { StallWatch, type NodeProgress } from '../../../../src/manager/raft/stall.ts'
 
-function ticked(
-  count: number,
-  indexes: (tick: number) => readonly [commit: number, applied: number],
-  heard: boolean,
-): number {
+/** Checks twice a second for three seconds, as the heartbeats of one agent do. Returns the last result. */
+function observe(progressAt: (check: number) => NodeProgress): number | undefined {
   const watch = new StallWatch()
-  for (let tick = 0; tick < count; tick += 1) {
-    if (heard) watch.heard()
-    watch.tick(250, ...indexes(tick))
-  }
-  if (heard) watch.heard()
-  return watch.stalledMs
+  return Array.from({ length: 7 }, (_, check) => watch.check(progressAt(check), check * 500)).at(-1)
 }
 
-test('a thread is stalled for as long as it sends nothing', () => {
+test('a thread is stalled for as long as it has no pulse', () => {
   assert.equal(
-    ticked(12, () => [7, 7], false),
+    observe(() => ({ pulses: 1, commitIndex: 7, appliedIndex: 7 })),
     3_000,
   )
 })
 
-test('a thread that reports and has applied everything is not stalled', () => {
+test('a thread that runs and has applied everything is not stalled', () => {
   assert.equal(
-    ticked(12, () => [7, 7], true),
+    observe((pulses) => ({ pulses, commitIndex: 7, appliedIndex: 7 })),
     0,
   )
 })
 
 test('a thread is stalled while committed entries are not applied', () => {
   assert.equal(
-    ticked(13, () => [8, 7], true),
+    observe((pulses) => ({ pulses, commitIndex: 8, appliedIndex: 7 })),
     3_000,
   )
 })
 
 test('a thread that lags but makes progress is not stalled', () => {
   assert.equal(
-    ticked(13, (tick) => [100, tick], true),
+    observe((pulses) => ({ pulses, commitIndex: 100, appliedIndex: pulses })),
     0,
   )
+})
+
+test('a pause of the whole process counts as at most a second', () => {
+  const watch = new StallWatch()
+  const progress = { pulses: 1, commitIndex: 7, appliedIndex: 7 }
+  watch.check(progress, 0)
+  assert.equal(watch.check(progress, 60_000), 1_000)
 })
