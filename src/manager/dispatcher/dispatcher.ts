@@ -63,8 +63,6 @@ import { isPlausible, MeasuredSet, UsageTable } from './usage.ts'
  * A session without a heartbeat is closed after this many detection periods: the agent is gone or has another manager.
  */
 const SILENT_PERIODS = 5
-/** Interval of the search for sessions without heartbeats. */
-const SILENT_CHECK_TICKS = 5
 
 type Resolved = DispatcherOptions & Required<Omit<DispatcherOptions, keyof HeartbeatTimings>>
 
@@ -153,9 +151,9 @@ class ManagerDispatcher implements Dispatcher {
   }
 
   #startTimers(): void {
-    const { tickMs } = this.#timings
+    const { tickMs, downAfterMs } = this.#timings
     this.#timer?.clear()
-    this.#timer = this.#components.clock.every(SILENT_CHECK_TICKS * tickMs, () => this.#dropSilent())
+    this.#timer = this.#components.clock.every(downAfterMs, () => this.#dropSilent())
     this.#outbox.start(tickMs)
   }
 

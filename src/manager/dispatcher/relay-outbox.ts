@@ -50,8 +50,13 @@ interface NodeStatuses {
 }
 type StatusSet = Map<string, NodeStatuses>
 
-/** Interval of the regular messages. The leader considers a relay silent after ten ticks. */
-const LIVENESS_TICKS = 2
+/** Shortest pause between two liveness messages, unless the leader waits for one. Heartbeats in it share a message. */
+const SHORTEST_PAUSE_MS = 200
+/**
+ * Longest pause between them. It is longer than the period of an agent's heartbeats, so that these usually set the pace
+ * and no timer fires. The leader considers a relay silent after ten ticks.
+ */
+const LONGEST_PAUSE_TICKS = 6
 /** If no batch is unacknowledged, the next one is sent after only this delay. */
 const FIRST_MS = 2
 /** Limit of unacknowledged batches. Further statuses wait and are merged. */
@@ -82,12 +87,10 @@ export class RelayOutbox {
   readonly #usage = new Map<string, UsageReport>()
   #sequence = 0
   #flushTimer: Timer | undefined
-  #livenessTimer: Timer | undefined
-  #ticker: Timer | undefined
-  /** The regular messages are so rare that heartbeats and usage reports do not wait for them. */
-  #isSlow = false
-  #lastTickMs = 0
-  #stallMs = 0
+  /** Undefined unless the outbox has been started. Times are on the monotonic clock. */
+  #nextLiveness: { readonly timer: Timer; readonly dueMs: number } | undefined
+  #livenessSentMs = -Infinity
+  #longestPauseMs = 0
 
   constructor(clock: Clock, mergeMs: number, callbacks: OutboxCallbacks) {
     this.#clock = clock
@@ -95,25 +98,16 @@ export class RelayOutbox {
     this.#callbacks = callbacks
   }
 
-  /** Starts the regular messages, or changes their interval. */
+  /** Starts the liveness messages, or changes their longest pause. */
   start(tickMs = TICK_MS): void {
-    const intervalMs = LIVENESS_TICKS * tickMs
-    this.#isSlow = tickMs > TICK_MS
-    this.#ticker?.clear()
-    this.#lastTickMs = this.#clock.monotonicMs()
-    this.#ticker = this.#clock.every(intervalMs, () => {
-      const nowMs = this.#clock.monotonicMs()
-      this.#stallMs = Math.max(this.#stallMs, nowMs - this.#lastTickMs - intervalMs)
-      this.#lastTickMs = nowMs
-      this.#sendLiveness()
-      this.#sendUsage()
-    })
+    this.#longestPauseMs = LONGEST_PAUSE_TICKS * tickMs
+    this.#scheduleLiveness(0)
   }
 
   stop(): void {
-    this.#ticker?.clear()
     this.#flushTimer?.clear()
-    this.#livenessTimer?.clear()
+    this.#nextLiveness?.timer.clear()
+    this.#nextLiveness = undefined
     this.#channel?.close()
     this.#channel = undefined
   }
@@ -189,7 +183,7 @@ export class RelayOutbox {
 
   beat({ nodeId, id: sessionId }: RelayedSession, health?: HealthReport): void {
     this.#beats.set(nodeId, { ...this.#beats.get(nodeId), nodeId, sessionId, ...(health && { health }) })
-    if (this.#isSlow) this.#sendLiveness()
+    this.#sendAfterPause()
   }
 
   statuses(session: RelayedSession, batch: StatusBatch): void {
@@ -205,11 +199,12 @@ export class RelayOutbox {
     })
   }
 
-  /** Sends a usage report with the next regular message, or immediately if HTTP requests wait for a task to start. */
+  /** Sends a usage report with the next liveness message, or immediately if HTTP requests wait for a task to start. */
   usage(session: RelayedSession, report: UsageReport): void {
     const sample = report.sample ?? this.#usage.get(session.nodeId)?.sample
     this.#usage.set(session.nodeId, { ...report, sample })
-    if (this.#isSlow || report.traffic.some(({ waiting }) => waiting > 0)) this.#sendUsage()
+    if (report.traffic.some(({ waiting }) => waiting > 0)) this.#sendUsage()
+    else this.#sendAfterPause()
   }
 
   /** While the leader does not read, reports wait here, so that they do not queue up in front of heartbeats. */
@@ -227,12 +222,25 @@ export class RelayOutbox {
     }
   }
 
-  /** Reports progress of the sessions to the leader before the next regular message. */
+  /** Reports progress of the sessions soon, because the leader may be waiting for it. */
   programmedChanged(): void {
-    this.#livenessTimer ??= this.#clock.after(this.#mergeMs, () => {
-      this.#livenessTimer = undefined
-      this.#sendLiveness()
-    })
+    this.#sendWithin(this.#mergeMs)
+  }
+
+  #sendAfterPause(): void {
+    this.#sendWithin(this.#livenessSentMs + SHORTEST_PAUSE_MS - this.#clock.monotonicMs())
+  }
+
+  #sendWithin(delayMs: number): void {
+    if (this.#nextLiveness === undefined) return
+    if (delayMs <= 0) this.#sendLiveness()
+    else if (this.#clock.monotonicMs() + delayMs < this.#nextLiveness.dueMs) this.#scheduleLiveness(delayMs)
+  }
+
+  #scheduleLiveness(delayMs: number): void {
+    this.#nextLiveness?.timer.clear()
+    const timer = this.#clock.after(delayMs, () => this.#sendLiveness())
+    this.#nextLiveness = { timer, dueMs: this.#clock.monotonicMs() + delayMs }
   }
 
   #flush(): void {
@@ -276,13 +284,17 @@ export class RelayOutbox {
   }
 
   #sendLiveness(): void {
+    if (this.#nextLiveness === undefined) return
+    this.#livenessSentMs = this.#clock.monotonicMs()
+    // A message is late only if this manager was paused.
+    const relayStallMs = Math.max(0, Math.round(this.#livenessSentMs - this.#nextLiveness.dueMs))
+    this.#scheduleLiveness(this.#longestPauseMs)
     if (this.#channel === undefined) return
     const { storeIndex, sessions } = this.#callbacks.programmed()
     const beats = [...this.#beats.values()]
     this.#beats.clear()
-    const value = { beats, relayStallMs: Math.round(this.#stallMs), programmedStoreIndex: storeIndex, sessions }
-    this.#stallMs = 0
-    this.#send({ $case: 'liveness', value })
+    this.#send({ $case: 'liveness', value: { beats, relayStallMs, programmedStoreIndex: storeIndex, sessions } })
+    this.#sendUsage()
   }
 
   #send(frame: NonNullable<RelayUp['frame']>): void {

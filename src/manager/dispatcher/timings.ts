@@ -7,8 +7,8 @@ export interface HeartbeatTimings {
    */
   readonly urgentHeartbeatMs: number
   /**
-   * Interval of the failure detection, and so the precision of the limits below. The dispatcher's other timers are
-   * multiples of it.
+   * Interval of the failure detection while a node is late, and so the precision of the limits below. The limits for
+   * relays are multiples of it.
    */
   readonly tickMs: number
   /** Time without a heartbeat after which a node is down. */

@@ -37,7 +37,7 @@ interface NumberedSession {
   readonly relay: Relay
 }
 
-/** A relay sends at least every second tick: see RelayOutbox. */
+/** A relay sends at least every sixth tick: see RelayOutbox. */
 const RELAY_SILENCE_TICKS = 10
 /**
  * Limit for an announced restart, whatever the agent requests. If the machine fails during the restart, it is detected
@@ -75,7 +75,9 @@ export class LeaderHub implements ProgrammedTracker {
   /** Managers that have announced a restart and are still away. Their nodes must move to another manager. */
   readonly #restartingManagers = new Set<string>()
   readonly #programmedListeners = new Set<() => void>()
-  #timer: Timer
+  #timer: Timer | undefined
+  /** When the timer should fire, on the monotonic clock. */
+  #dueMs = 0
   #usageListener: ((nodeId: string, report: UsageReport) => void) | undefined
   #nextNumber = 1
   /** Undefined means that it must be counted again. */
@@ -107,11 +109,11 @@ export class LeaderHub implements ProgrammedTracker {
         else this.#liveness.restartDetection(id, id !== suspectNodeId)
       }
     })
-    this.#timer = components.clock.every(timings.tickMs, () => this.#tick())
+    this.#sleep()
   }
 
   stop(): void {
-    this.#timer.clear()
+    this.#timer?.clear()
     this.#writes.stop()
     for (const relay of this.#relays) relay.channel.close()
     this.#relays.clear()
@@ -119,17 +121,16 @@ export class LeaderHub implements ProgrammedTracker {
 
   /** Applies a new heartbeat period of the cluster. */
   retime(timings: HeartbeatTimings): void {
-    const { clock } = this.#components
+    this.#advance()
     this.#timings = timings
-    this.#liveness.advance(clock.monotonicMs())
     this.#liveness.retime(timings)
     for (const relay of this.#relays) relay.heardMs = this.#liveness.nowMs
-    this.#timer.clear()
-    this.#timer = clock.every(timings.tickMs, () => this.#tick())
+    this.#sleep()
   }
 
   /** Connects a manager's relay. */
   attach(managerId: string, channel: Channel<RelayUp, RelayDown>): void {
+    this.#advance()
     const relay: Relay = {
       managerId,
       channel,
@@ -148,6 +149,7 @@ export class LeaderHub implements ProgrammedTracker {
 
   #detach(relay: Relay): void {
     if (!this.#relays.delete(relay)) return
+    this.#advance()
     this.#suspectSessions(relay)
     this.#sessionsChanged()
   }
@@ -168,6 +170,7 @@ export class LeaderHub implements ProgrammedTracker {
   }
 
   #receive(relay: Relay, up: RelayUp): void {
+    this.#advance()
     relay.heardMs = this.#liveness.nowMs
     relay.silent = false
     const frame = up.frame
@@ -274,6 +277,7 @@ export class LeaderHub implements ProgrammedTracker {
       this.#writes.addNode(beat.nodeId, { state: NodeState.READY, message: '' })
       this.#withoutSession = undefined
     }
+    this.#announceAllowance()
     if (relay.programmedIndex === liveness.programmedStoreIndex && relay.claimedSessions === liveness.sessions) return
     relay.programmedIndex = liveness.programmedStoreIndex
     relay.claimedSessions = liveness.sessions
@@ -289,10 +293,36 @@ export class LeaderHub implements ProgrammedTracker {
     })
   }
 
-  #tick(): void {
-    this.#liveness.advance(this.#components.clock.monotonicMs())
+  /** Advances the clock of the failure detection. A timer that is late shows that this leader was paused. */
+  #advance(): void {
+    const nowMs = this.#components.clock.monotonicMs()
+    this.#liveness.advance(nowMs, nowMs <= this.#dueMs + this.#timings.tickMs)
+  }
+
+  /** Sleeps until a node or a relay can be late. While one is, each tick has a check. */
+  #sleep(): void {
+    const { clock } = this.#components
+    const heardMs = [...this.#relays].filter(({ silent }) => !silent).map((relay) => relay.heardMs)
+    // A relay that connects during the sleep is heard no earlier than now.
+    const relaysQuietMs = this.#timeLeftMs(Math.min(this.#liveness.nowMs, ...heardMs))
+    const sleepMs = Math.max(this.#timings.tickMs, Math.min(this.#liveness.quietMs(), relaysQuietMs))
+    this.#dueMs = clock.monotonicMs() + sleepMs
+    this.#timer?.clear()
+    this.#timer = clock.after(Math.ceil(sleepMs), () => {
+      this.#check()
+      this.#sleep()
+    })
+  }
+
+  /** Returns the time until a relay that was last heard at `heardMs` counts as silent. */
+  #timeLeftMs(heardMs: number): number {
+    return heardMs + RELAY_SILENCE_TICKS * this.#timings.tickMs - this.#liveness.nowMs
+  }
+
+  #check(): void {
+    this.#advance()
     for (const relay of this.#relays) {
-      if (relay.silent || this.#liveness.nowMs - relay.heardMs < RELAY_SILENCE_TICKS * this.#timings.tickMs) continue
+      if (relay.silent || this.#timeLeftMs(relay.heardMs) > 0) continue
       relay.silent = true
       this.#suspectSessions(relay)
       this.#programmedChanged()

@@ -10,7 +10,7 @@ import { DOWN_PERIODS, type HeartbeatTimings } from '../timings.ts'
 import { Delays } from './delays.ts'
 
 export interface LivenessTimings extends Omit<HeartbeatTimings, 'heartbeatMs' | 'urgentHeartbeatMs'> {
-  /** Time between two calls of `advance`. A gap of more than twice this time counts as a pause of the leader. */
+  /** The precision of the verdicts. Of a time in which the leader was paused, only two ticks count. */
   readonly tickMs: number
 }
 
@@ -100,12 +100,30 @@ export class Liveness {
     yield* this.#away.keys()
   }
 
-  /** Advances the time to `realMs` (monotonic). */
-  advance(realMs: number): void {
-    const elapsed = realMs - (this.#realMs ?? realMs)
+  /**
+   * Advances the time to `realMs` (monotonic).
+   *
+   * @param hasSlept the leader has only slept since the last call. Otherwise all time beyond a tick may be a pause
+   */
+  advance(realMs: number, hasSlept = false): void {
+    const { tickMs } = this.#timings
+    const elapsedMs = Math.max(0, realMs - (this.#realMs ?? realMs))
     this.#realMs = realMs
-    this.#nowMs += Math.min(Math.max(elapsed, 0), 2 * this.#timings.tickMs)
-    this.managerPaused(elapsed - this.#timings.tickMs)
+    this.#nowMs += hasSlept ? elapsedMs : Math.min(elapsedMs, 2 * tickMs)
+    if (!hasSlept) this.managerPaused(elapsedMs - tickMs)
+  }
+
+  /** Returns for how long `verdicts` will certainly find nothing, whatever happens meanwhile. It may be negative. */
+  quietMs(): number {
+    const [longestSilent] = this.#nodes.values()
+    let dueMs = (longestSilent?.heardMs ?? this.#nowMs) + this.#silentFromMs
+    for (const untilMs of this.#away.values()) dueMs = Math.min(dueMs, untilMs)
+    return dueMs - this.#nowMs
+  }
+
+  /** A node with a shorter silence is certainly alive. */
+  get #silentFromMs(): number {
+    return Math.min(this.#timings.unknownAfterMs, this.#timings.downAfterMs / 2)
   }
 
   /** Applies new periods. Every node gets a full new period, because its last heartbeat followed the old one. */
@@ -208,10 +226,9 @@ export class Liveness {
   verdicts(isManagerRestarting = false): LivenessVerdicts {
     const { downAfterMs, massDownAfterMs, unknownAfterMs } = this.#timings
     const silent: [string, Tracked, number][] = []
-    const silentFromMs = Math.min(unknownAfterMs, downAfterMs / 2)
     for (const [nodeId, node] of this.#nodes) {
       const silenceMs = this.#nowMs - node.heardMs
-      if (silenceMs < silentFromMs) break
+      if (silenceMs < this.#silentFromMs) break
       const extraMs = this.#distanceMs(nodeId) + this.#delays.allowanceMs(nodeId, this.#nowMs)
       silent.push([nodeId, node, silenceMs - extraMs])
     }

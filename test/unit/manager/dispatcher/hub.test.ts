@@ -65,6 +65,45 @@ test('a stalled leader times out no follower, and gives a dead node at most thre
   hub.stop()
 })
 
+test('the leader sleeps while all nodes report, and still finds a silent one after 3 s', async (t) => {
+  for (const phaseMs of [0, 130, 260, 390]) {
+    const clock = new ManualClock()
+    const proposer = new MemoryProposer()
+    const store = createStore({ proposer, clock })
+    proposer.attach(store)
+    const ids = ['alive', 'failing']
+    await store.update((view) => {
+      for (const id of ids) view.create('node', Node.fromPartial({ id, status: { state: NodeState.READY } }))
+    })
+    const hub = new LeaderHub({ store, clock, logger: silentLogger }, heartbeatTimings({ periodNs: 0, nodes: 2 }, {}))
+    await clock.advance(phaseMs)
+    const { near, far } = channelPair<RelayDown, RelayUp>()
+    hub.attach('follower', far)
+    for (const nodeId of ids) {
+      const value = { nodeId, sessionId: nodeId, address: '', description: undefined, closed: false, graceMs: 0 }
+      near.send({ frame: { $case: 'session', value } })
+    }
+    const beat = async (times: number, nodeIds: readonly string[]): Promise<void> => {
+      const beats = nodeIds.map((nodeId) => ({ nodeId, sessionId: nodeId }))
+      const value = { beats, relayStallMs: 0, programmedStoreIndex: 0, sessions: ids.length }
+      for (let sent = 0; sent < times; sent += 1) {
+        await clock.advance(490)
+        near.send({ frame: { $case: 'liveness', value } })
+      }
+    }
+    const isDown = (): boolean => store.view((view) => view.get('node', 'failing')?.status?.state === NodeState.DOWN)
+    await beat(2, ids)
+    const timers = t.mock.method(clock, 'after')
+    await beat(20, ids)
+    assert.ok(timers.mock.callCount() <= 20, `${timers.mock.callCount()} timers`)
+    await beat(6, ['alive'])
+    assert.equal(isDown(), false)
+    await clock.advance(170)
+    assert.equal(isDown(), true)
+    hub.stop()
+  }
+})
+
 test('after a recovery, a node is disconnected until it times out or connects', async () => {
   const clock = new ManualClock()
   const proposer = new MemoryProposer()

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { RelayDown, RelayUp, TaskStatusUpdate } from '../../../../proto/gen/dispatcher.ts'
+import type { RelayDown, RelayLiveness, RelayUp, TaskStatusUpdate } from '../../../../proto/gen/dispatcher.ts'
 import { channelPair } from '../../../../src/manager/dispatcher/channel.ts'
 import { RelayOutbox, type RelayedSession } from '../../../../src/manager/dispatcher/relay-outbox.ts'
 import { ManualClock } from '../../../kit/manual-clock.ts'
@@ -54,4 +54,53 @@ test('heartbeats wait for a limited number of statuses, and every status arrives
   assert.equal(told.size, NODES * TASKS_PER_NODE)
   assert.equal(acknowledged.size, NODES)
   outbox.stop()
+})
+
+/** Starts an outbox without sessions. `take` returns the liveness messages since its last call. */
+async function startRelay() {
+  const clock = new ManualClock()
+  const outbox = new RelayOutbox(clock, 20, {
+    sessions: () => [],
+    acknowledged: () => undefined,
+    superseded: () => assert.fail('superseded'),
+    refused: () => assert.fail('refused'),
+    programmed: () => ({ storeIndex: 0, sessions: 0 }),
+  })
+  const { near, far } = channelPair<RelayDown, RelayUp>()
+  const received: RelayLiveness[] = []
+  far.onFrame(({ frame }) => frame?.$case === 'liveness' && received.push(frame.value))
+  outbox.start()
+  outbox.attach(near)
+  await clock.advance(500)
+  received.length = 0
+  const beat = (nodeId: string): void =>
+    outbox.beat({ id: nodeId, nodeId, address: '', description: undefined, graceMs: 0 })
+  const take = async (afterMs: number): Promise<readonly RelayLiveness[]> => {
+    await clock.advance(afterMs)
+    return received.splice(0)
+  }
+  return { clock, beat, take }
+}
+
+const listNodes = (messages: readonly RelayLiveness[]) => messages.map(({ beats }) => beats.map(({ nodeId }) => nodeId))
+
+test('a heartbeat is forwarded immediately, and those that follow it closely share a message', async () => {
+  const { beat, take } = await startRelay()
+  for (const nodeId of ['first', 'second', 'third']) beat(nodeId)
+  assert.deepEqual(listNodes(await take(199)), [['first']])
+  assert.deepEqual(listNodes(await take(1)), [['second', 'third']])
+})
+
+test('a relay without heartbeats reports before the leader would count it as silent', async () => {
+  const { take } = await startRelay()
+  for (let round = 0; round < 3; round += 1) assert.deepEqual(listNodes(await take(600)), [[]])
+})
+
+test('a relay reports for how long a pause has delayed it', async () => {
+  const { clock, take } = await startRelay()
+  clock.stall(3_100)
+  assert.deepEqual(
+    (await take(600)).map(({ relayStallMs }) => relayStallMs),
+    [3_000, 0],
+  )
 })

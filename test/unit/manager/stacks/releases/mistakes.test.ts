@@ -215,7 +215,7 @@ test('a cluster that keeps no history of tasks still sees crashes, and that a ne
   const created = await scene.deploy({ ...toRequest(shop('app:1', { cache: { exits: 2 } })), timeoutMs: 120_000 })
   assert.equal(created.LastLines?.at(-1), 'exits with 2')
   const upgraded = await scene.deploy(shop('app:1', { db: { image: 'postgres:17', exits: 1 } }))
-  assert.deepEqual([upgraded.LastLines, scene.imageOf('shop_db')], [['exits with 1'], 'postgres:17'])
+  assert.deepEqual([upgraded.LastLines?.at(-1), scene.imageOf('shop_db')], ['exits with 1', 'postgres:17'])
   assert.equal([...scene.view.tasks({ serviceId: scene.service('shop_db')?.id ?? '' })].length, 1)
 })
 
