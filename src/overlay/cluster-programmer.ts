@@ -83,7 +83,7 @@ export class ClusterProgrammer {
     if (next === undefined || next.sequence < this.#programmed) this.#programmed = -1
     const dead = state.noteEndedEndpoints(before, next, clock.monotonicMs())
     const { earlier, later } = findChangedEndpoints(before, next)
-    this.#staleFlows.add({ dead, ...findMoves(before, earlier, later) }, next, later)
+    this.#staleFlows.add({ dead, ...findMoves(before, earlier, later) }, { before, after: next, earlier, later })
     state.noteNewVips(next)
     state.setCluster(next)
     const pausedMs = Math.max(0, clock.monotonicMs() - this.#idleSinceMs)
@@ -96,7 +96,7 @@ export class ClusterProgrammer {
     const cluster = state.store.loadCluster()
     state.setCluster(cluster)
     const flows = state.store.loadFlowsToEnd()
-    if (flows !== undefined) this.#staleFlows.add(flows, cluster)
+    if (flows !== undefined) this.#staleFlows.resume(flows, cluster)
   }
 
   /** Schedules programming after a delay. Does nothing when it is already scheduled for an earlier time. */

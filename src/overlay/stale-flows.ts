@@ -3,10 +3,12 @@
  * time, so the next change does not wait for its end.
  */
 import type { Logger } from '../shared/base/logger.ts'
+import { addressPart } from '../shared/ipam/cidr.ts'
 import type { Kernel } from './linux/kernel.ts'
 import type { FlowsToEnd, KernelStep } from './model/steps.ts'
-import { findPossibleClients, recordsContacts } from './plan/flows.ts'
+import { findPossibleClients, isReachableFromHost, recordsContacts } from './plan/flows.ts'
 import type { ClusterNetworkState } from './contract.ts'
+import type { Endpoints } from './plan/cluster-groups.ts'
 import { addressesOf } from './plan/desired.ts'
 import type { PlaneState } from './plane-state.ts'
 import { PROBE_MARK } from './rules/host.ts'
@@ -18,6 +20,14 @@ const GONE = ['ENOENT']
 
 const KINDS = ['dead', 'moved', 'silent'] as const
 type Kind = (typeof KINDS)[number]
+
+/** Two states of the cluster, with their endpoints at the addresses where they may differ. */
+export interface ClusterChange {
+  readonly before: ClusterNetworkState | undefined
+  readonly after: ClusterNetworkState | undefined
+  readonly earlier: Endpoints
+  readonly later: Endpoints
+}
 
 export interface StaleFlowsComponents {
   readonly state: PlaneState
@@ -37,6 +47,9 @@ export class StaleFlows {
   }
   #revision = 0
   #programmedRevision = 0
+  /** The last revision with flows that the host may have, and the last one for which the host was searched. */
+  #hostRevision = 0
+  #searchedHostRevision = 0
   #search: Promise<void> | undefined
 
   constructor(components: StaleFlowsComponents) {
@@ -48,12 +61,23 @@ export class StaleFlows {
     return this.#revision
   }
 
-  /**
-   * Adds the flows that a new state ends. Spares the dead addresses that it uses again, also in a running search.
-   *
-   * @param endpoints the state's endpoints, or at least those at the addresses that it changes
-   */
-  add(flows: FlowsToEnd, cluster: ClusterNetworkState | undefined, endpoints = cluster?.endpoints ?? []): void {
+  /** Adds the flows that an earlier process has not ended. It is unknown where they are. */
+  resume(flows: FlowsToEnd, cluster: ClusterNetworkState | undefined): void {
+    this.#add(flows, cluster, cluster?.endpoints ?? [])
+    this.#hostRevision = this.#revision
+  }
+
+  /** Adds the flows that a new state ends. Spares the dead addresses that it uses again, also in a running search. */
+  add(flows: FlowsToEnd, { before, after, earlier, later }: ClusterChange): void {
+    this.#add(flows, after, later)
+    // The host's flows to a moved address are those of UDP ports, which `flows.redirect` ends.
+    const lost = new Set([...flows.dead, ...(flows.silent ?? [])])
+    const isLost = (endpoint: Endpoints[number]): boolean => lost.has(addressPart(endpoint.address))
+    if (before !== undefined && earlier.some((endpoint) => isLost(endpoint) && isReachableFromHost(before, endpoint)))
+      this.#hostRevision = this.#revision
+  }
+
+  #add(flows: FlowsToEnd, cluster: ClusterNetworkState | undefined, endpoints: Endpoints): void {
     this.#revision += 1
     for (const kind of KINDS)
       for (const address of flows[kind] ?? []) this.#addresses[kind].set(address, this.#revision)
@@ -96,12 +120,14 @@ export class StaleFlows {
   /** @throws the first failure, after all namespaces were tried */
   async #searchNamespaces(revision: number): Promise<void> {
     const failures: unknown[] = []
-    for (const ns of ['', ...(await this.#findClients(this.#upTo(revision)))]) {
+    const host = this.#hostRevision > this.#searchedHostRevision ? [''] : []
+    for (const ns of [...host, ...(await this.#findClients(this.#upTo(revision)))]) {
       const options = ns === '' ? { probeMark: PROBE_MARK } : { tolerate: GONE }
       const step: KernelStep = { do: 'flows.reset', ns, flows: this.#upTo(revision), ...options }
       await this.#components.kernel.run([step]).catch((error: unknown) => failures.push(error))
     }
     if (failures.length > 0) throw failures[0]
+    this.#searchedHostRevision = revision
   }
 
   /** Returns the namespaces of the containers that may have some of the flows. */

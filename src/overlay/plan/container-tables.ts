@@ -95,8 +95,10 @@ export class ContainerTablePlanner {
 
   /** Returns the same objects for all containers on the same networks, until their content changes. */
   #shareBalancing(model: Model, { endpoints }: SandboxRecord): Readonly<Record<Family, Balancing>> {
-    const overlayIds = endpoints.filter(({ driver }) => driver === 'overlay').map(({ networkId }) => networkId)
-    const balancedIds = endpoints.filter(({ ingress }) => !ingress).map(({ networkId }) => networkId)
+    // Containers cannot call each other on the ingress network.
+    const calling = endpoints.filter(({ ingress }) => !ingress)
+    const overlayIds = calling.filter(({ driver }) => driver === 'overlay').map(({ networkId }) => networkId)
+    const balancedIds = calling.map(({ networkId }) => networkId)
     const overlays = (model.cluster?.networks ?? []).filter(({ id }) => overlayIds.includes(id))
     const { vips, vips6 } = this.#vips.of(model.cluster, balancedIds)
     const desired = {

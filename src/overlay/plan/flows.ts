@@ -2,25 +2,34 @@
  * Decides where flows to removed backends can be. Looking into a namespace reads the whole machine's connection table.
  */
 import { Prefix } from '../../shared/ipam/index.ts'
-import type { NetworkDefinition } from '../contract.ts'
+import type { ClusterNetworkState, NetworkDefinition } from '../contract.ts'
 import { planFresh } from '../model/ruleset.ts'
 import type { KernelStep } from '../model/steps.ts'
 import { contactsRuleset } from '../rules/contacts.ts'
 import { IPV4, IPV6 } from '../rules/words.ts'
+import type { Endpoints } from './cluster-groups.ts'
 import type { EndpointRecord, Model, SandboxRecord } from './model.ts'
 
 /**
  * Returns the sandboxes that can have flows to tasks with these addresses. Those through a published port are the
- * host's.
+ * host's, and containers cannot call each other on the ingress network.
  */
 export function findPossibleClients(
   { cluster, sandboxes }: Pick<Model, 'cluster' | 'sandboxes'>,
   addresses: readonly string[],
 ): readonly SandboxRecord[] {
   const unrelated = new Set(cluster?.networks.filter((network) => !containsAny(network, addresses)).map(({ id }) => id))
-  const mayReach = ({ driver, networkId }: EndpointRecord): boolean =>
-    driver === 'plugin' || (driver === 'overlay' && !unrelated.has(networkId))
+  const mayReach = ({ driver, networkId, ingress }: EndpointRecord): boolean =>
+    driver === 'plugin' || (driver === 'overlay' && !ingress && !unrelated.has(networkId))
   return sandboxes.filter(({ ready, endpoints }) => ready && endpoints.some(mayReach))
+}
+
+/**
+ * Returns whether the host can have flows to an endpoint. On other overlays than the ingress network, all nodes have
+ * the same address, so a remote task's replies would never return.
+ */
+export function isReachableFromHost({ nodeId, networks }: ClusterNetworkState, endpoint: Endpoints[number]): boolean {
+  return endpoint.nodeId === nodeId || networks.some(({ id, ingress }) => ingress && id === endpoint.networkId)
 }
 
 function containsAny({ subnets }: NetworkDefinition, addresses: readonly string[]): boolean {

@@ -13,15 +13,9 @@ import { bridgeRulesInput } from '../../../src/overlay/plan/ports.ts'
 import { NO_LINKS, planLinks, type HostLinks } from '../../../src/overlay/plan/links.ts'
 import type { EndpointRecord, Model, SandboxRecord } from '../../../src/overlay/plan/model.ts'
 import { macOfAddress } from '../../../src/overlay/model/names.ts'
-import {
-  listDeadAddresses6,
-  hostRulesInput,
-  hostRulesInput6,
-  rulesIngress,
-} from '../../../src/overlay/plan/rules-input.ts'
+import { hostRulesInput, hostRulesInput6, rulesIngress } from '../../../src/overlay/plan/rules-input.ts'
 import { meshRouteSteps } from '../../../src/overlay/plan/sandbox.ts'
-import { VipTable } from '../../../src/overlay/plan/vips.ts'
-import { containerRuleset, containerRuleset6 } from '../../../src/overlay/rules/container.ts'
+import { ContainerTablePlanner, type ContainerTables } from '../../../src/overlay/plan/container-tables.ts'
 import { bridgeRuleset } from '../../../src/overlay/rules/bridge.ts'
 import { hostRuleset } from '../../../src/overlay/rules/host.ts'
 import { IPV6 } from '../../../src/overlay/rules/words.ts'
@@ -48,11 +42,8 @@ class Node {
   #host: Ruleset | undefined
   #bridge: Ruleset | undefined
   #host6: Ruleset | undefined
-  readonly #containers = new Map<
-    string,
-    { rules: Ruleset | undefined; rules6: Ruleset | undefined; routes: ReadonlyMap<number, string> }
-  >()
-  readonly #vips = new VipTable()
+  readonly #containers = new Map<string, { tables: ContainerTables; routes: ReadonlyMap<number, string> }>()
+  readonly #tables = new ContainerTablePlanner()
 
   #model(): Model {
     const cluster: ClusterNetworkState | undefined =
@@ -248,22 +239,14 @@ class Node {
   #container(model: Model, sandbox: SandboxRecord): string[] {
     const before = this.#containers.get(sandbox.containerId)
     const ingress = rulesIngress(model, sandbox)
-    const ids = sandbox.endpoints.filter((endpoint) => !endpoint.ingress).map((endpoint) => endpoint.networkId)
-    const dead = sandbox.endpoints.flatMap((endpoint) => model.dead.get(endpoint.networkId) ?? [])
-    const { vips, vips6 } = this.#vips.of(model.cluster, ids)
-    const rules = containerRuleset({ dns: sandbox.resolver, vips, dead, ingress })
-    const dead6 = this.overlays.flatMap((network) =>
-      ids.includes(network.id) ? listDeadAddresses6(model, network) : [],
-    )
-    const rules6 = containerRuleset6({ vips: vips6, dead: dead6 })
+    const tables = this.#tables.describe(model, sandbox)
     const routes = new Map(
       ingress === undefined ? [] : ingressGateways(model).map((gateway) => [gateway.ordinal, gateway.address]),
     )
     const steps = meshRouteSteps(sandbox.netnsPath, ingress?.interfaceName ?? '', before?.routes ?? new Map(), routes)
-    this.#containers.set(sandbox.containerId, { rules, rules6, routes })
-    const text = (old: Ruleset | undefined, now: Ruleset | undefined): string[] =>
-      now === undefined ? [] : texts(sandbox.containerName, changeText(planChange(old, now)))
-    return [...steps.map(stepText), ...text(before?.rules, rules), ...text(before?.rules6, rules6)]
+    this.#containers.set(sandbox.containerId, { tables, routes })
+    const changes = this.#tables.plan(before?.tables ?? 'unknown', tables)
+    return [...steps.map(stepText), ...changes.flatMap((change) => texts(sandbox.containerName, changeText(change)))]
   }
 }
 
