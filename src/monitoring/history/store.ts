@@ -1,7 +1,7 @@
 /** Stores this manager's records, and copies all records to the other managers. See index.ts. */
 import { join } from 'node:path'
 import { bestEffort } from '../../shared/base/best-effort.ts'
-import type { Clock } from '../../shared/base/clock.ts'
+import { sleepUnlessAborted, type Clock } from '../../shared/base/clock.ts'
 import { isInFuture, readDate } from '../../shared/base/dates.ts'
 import { messageOf, unavailable } from '../../shared/base/errors.ts'
 import { SerialQueue } from '../../shared/base/lifecycle.ts'
@@ -31,13 +31,17 @@ export interface HistoryStoreOptions {
   readonly directory: string
   readonly threadUrl: URL
   readonly maxBytes?: number
-  /** How often the managers compare their files although nothing was added. */
+  /** How often failed writes and copies are repeated. */
   readonly periodMs?: number
 }
 
 const DEFAULT_KEEP_MS = 30 * 24 * 3_600_000
 const DEFAULT_MAX_BYTES = 100_000_000
 const DEFAULT_PERIOD_MS = 10_000
+/** Each call costs both managers a TLS handshake. So a pause follows each copy, and collects further records. */
+const COPY_PAUSE_PERIODS = 0.1
+/** Files that were equal are compared again after this many periods, because the other one may have been lost. */
+const COMPARISON_PERIODS = 6
 const IDLE_CHECK_MS = 8_000
 /** With the period of the rounds, a record that may wait is written within a minute. */
 const WAIT_MS = 50_000
@@ -62,6 +66,8 @@ export class ManagerHistoryStore implements HistoryStore {
    * Results since the file last changed. The managers compare their files all the time, which must not need the thread.
    */
   readonly #remembered = new Map<string, unknown>()
+  /** The managers that have had all records since the file last changed. */
+  readonly #upToDate = new Set<string>()
   readonly #saves = new SerialQueue()
   #database: DatabaseThread<HistoryDatabase, HistorySettings> | undefined
   /** When the unsaved records must be written. */
@@ -85,7 +91,7 @@ export class ManagerHistoryStore implements HistoryStore {
       if (records.length === 0) return this.#remember('progress', () => this.#open().call('progress'))
       return this.#open()
         .call('receive', forOrigin, records)
-        .finally(() => this.#remembered.clear())
+        .finally(() => this.#fileChanged())
     })
   }
 
@@ -134,7 +140,7 @@ export class ManagerHistoryStore implements HistoryStore {
       return await this.#open().call('query', query)
     } catch (error) {
       // A corrupt file has been replaced.
-      this.#remembered.clear()
+      this.#fileChanged()
       throw error
     }
   }
@@ -149,6 +155,11 @@ export class ManagerHistoryStore implements HistoryStore {
     return result
   }
 
+  #fileChanged(): void {
+    this.#remembered.clear()
+    this.#upToDate.clear()
+  }
+
   #path(): string | undefined {
     const clusterId = this.#isStopped ? undefined : this.#components.manager()?.clusterId
     return clusterId && join(this.#options.directory, `${clusterId}.sqlite`)
@@ -159,7 +170,7 @@ export class ManagerHistoryStore implements HistoryStore {
     if (path === undefined) throw unavailable('not-a-manager', 'only managers keep the history store: ask one of them')
     if (this.#database?.settings.path !== path) {
       void this.#database?.stop()
-      this.#remembered.clear()
+      this.#fileChanged()
       const { threadUrl, maxBytes = DEFAULT_MAX_BYTES } = this.#options
       this.#database = new DatabaseThread('history', threadUrl, { path, maxBytes })
     }
@@ -173,7 +184,7 @@ export class ManagerHistoryStore implements HistoryStore {
       if (records.length === 0) return
       await this.#open()
         .call('add', records)
-        .finally(() => this.#remembered.clear())
+        .finally(() => this.#fileChanged())
       this.#unsaved.splice(0, records.length)
       if (this.#unsaved.length === 0) this.#dueMs = Infinity
     }
@@ -193,7 +204,7 @@ export class ManagerHistoryStore implements HistoryStore {
     this.#copyTo(isUsed ? peers.managers().filter((nodeId) => nodeId !== manager()?.nodeId) : [])
     if (path === undefined) await this.#database?.stop()
     else if (isUsed && clock.monotonicMs() >= this.#nextExpiryMs) {
-      this.#remembered.clear()
+      this.#fileChanged()
       await this.#open().call('correctDates', date)
       await this.#open().call('expire', date.earliestMs)
       this.#nextExpiryMs = clock.monotonicMs() + EXPIRY_PERIOD_MS
@@ -204,34 +215,45 @@ export class ManagerHistoryStore implements HistoryStore {
   }
 
   #copyTo(managers: readonly string[]): void {
-    for (const [nodeId, loop] of this.#copying)
-      if (!managers.includes(nodeId) && this.#copying.delete(nodeId)) void loop.stop()
+    for (const [nodeId, loop] of this.#copying) {
+      if (managers.includes(nodeId)) continue
+      this.#copying.delete(nodeId)
+      this.#upToDate.delete(nodeId)
+      void loop.stop()
+    }
     for (const nodeId of managers) {
       const loop = this.#copying.get(nodeId) ?? this.#createCopyLoop(nodeId)
       this.#copying.set(nodeId, loop)
-      loop.kick()
+      if (!this.#upToDate.has(nodeId)) loop.kick()
     }
   }
 
   #createCopyLoop(nodeId: string): ReconcileLoop {
-    const { logger, peers } = this.#components
-    const copy = async (signal: AbortSignal): Promise<void> => {
-      // The first call only asks for the progress.
-      let request: RequestOf<'timeline.copy'> = { forOrigin: '', records: [] }
-      do {
-        const progress = await peers.call(nodeId, 'timeline.copy', request, { signal })
-        const records = await this.#remember(JSON.stringify(progress), () => this.#open().call('missing', progress))
-        request = { forOrigin: progress.origin, records }
-      } while (request.records.length > 0)
+    const { clock, logger } = this.#components
+    const { periodMs = DEFAULT_PERIOD_MS } = this.#options
+    const round = async (signal: AbortSignal): Promise<void> => {
+      // Marked first, so that a change during the copy removes the mark.
+      this.#upToDate.add(nodeId)
+      try {
+        await this.#copy(nodeId, signal)
+      } catch (error) {
+        // Managers are often down or of an earlier build, which other messages report. The next round tries again.
+        this.#upToDate.delete(nodeId)
+        logger.debug({ nodeId, reason: messageOf(error) }, 'history not copied')
+      }
+      await sleepUnlessAborted(clock, COPY_PAUSE_PERIODS * periodMs, signal)
     }
-    return new ReconcileLoop(this.#components, {
-      failed: 'the history store cannot be copied',
-      periodMs: EXPIRY_PERIOD_MS,
-      // Managers are often down or of an earlier build, which other messages report. The next round tries again.
-      round: (signal) =>
-        copy(signal).catch((error: unknown) =>
-          logger.debug({ nodeId, reason: messageOf(error) }, 'history not copied'),
-        ),
-    })
+    const failed = 'the history store cannot be copied'
+    return new ReconcileLoop(this.#components, { failed, periodMs: COMPARISON_PERIODS * periodMs, round })
+  }
+
+  /** Sends another manager the records that it lacks. The first call only asks for its progress. */
+  async #copy(nodeId: string, signal: AbortSignal): Promise<void> {
+    let request: RequestOf<'timeline.copy'> = { forOrigin: '', records: [] }
+    do {
+      const progress = await this.#components.peers.call(nodeId, 'timeline.copy', request, { signal })
+      const records = await this.#remember(JSON.stringify(progress), () => this.#open().call('missing', progress))
+      request = { forOrigin: progress.origin, records }
+    } while (request.records.length > 0)
   }
 }

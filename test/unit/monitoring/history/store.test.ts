@@ -28,10 +28,10 @@ function setUp(t: TestContext) {
     await cluster.stop()
     rmSync(root, { recursive: true })
   })
-  const start = (nodeId: string, peers: Peers): ManagerHistoryStore => {
+  const start = (nodeId: string, peers: Peers, periodMs = 50): ManagerHistoryStore => {
     const historyStore = new ManagerHistoryStore(
       { clock: systemClock(), logger: silentLogger, peers, manager: () => ({ clusterId: 'c', nodeId }) },
-      { directory: join(root, nodeId), threadUrl, periodMs: 50 },
+      { directory: join(root, nodeId), threadUrl, periodMs },
     )
     started.push(historyStore)
     historyStore.start()
@@ -60,6 +60,24 @@ test('a new manager gets the records of a lost manager from the remaining one', 
   await first.stop()
   await cluster.change('a', 'removed')
   await untilCount(start('c', await cluster.add('c', 'manager')), 501)
+})
+
+test('a stream of records reaches another manager in far fewer calls', async (t) => {
+  const { cluster, start } = setUp(t)
+  const peers = await cluster.add('a', 'manager')
+  const calls = t.mock.method(peers, 'call')
+  // With the default period, the pause between two copies is a second.
+  const first = start('a', peers, 10_000)
+  const second = start('b', await cluster.add('b', 'manager'), 10_000)
+  const startedMs = performance.now()
+  for (let count = 1; count <= 30; count++) {
+    first.add({ kind: 'note', subject: 'x', data: count })
+    await untilCount(first, count)
+    await delay(10)
+  }
+  await untilCount(second, 30)
+  const copies = 1 + Math.ceil((performance.now() - startedMs) / 1_000)
+  assert.ok(calls.mock.callCount() <= 3 * copies, `${calls.mock.callCount()} calls`)
 })
 
 test('a corrupt history store file is set aside and filled again by the other managers', async (t) => {
