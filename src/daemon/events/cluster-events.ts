@@ -14,7 +14,7 @@ import type { Logger } from '../../shared/base/logger.ts'
 import { toClusterEvent, toTaskChange, EVENT_KINDS } from './cluster-event.ts'
 import { createEvent, type EventBus } from './event-bus.ts'
 
-/** Interval at which this node checks whether it has a running manager. */
+/** Pause after a watch has ended. */
 const RETRY_MS = 1_000
 
 export interface ClusterEventsComponents {
@@ -24,6 +24,8 @@ export interface ClusterEventsComponents {
   readonly control: { watch(request: WatchRequest, signal?: AbortSignal): AsyncIterable<WatchEvent> }
   /** Whether this node has a running manager. */
   isManager(): boolean
+  /** Resolves when it has one. Rejects with the signal's reason. */
+  untilManagerRuns(signal: AbortSignal): Promise<void>
   /** Called with each message of the watch, even if it is not published. */
   onChange?(event: WatchEvent): void
 }
@@ -78,10 +80,11 @@ export class ClusterEvents {
   }
 
   async #run(signal: AbortSignal): Promise<void> {
-    const { clock, logger, isManager } = this.#components
+    const { clock, logger } = this.#components
     while (!signal.aborted) {
       try {
-        if (isManager()) await this.#watch(signal)
+        await this.#components.untilManagerRuns(signal)
+        await this.#watch(signal)
       } catch (error) {
         logger.debug({ reason: messageOf(error) }, 'stream of cluster events ended')
       }

@@ -45,7 +45,7 @@ export function createHistoryPart({ clock, logger }: Basics, { control, swarm, h
   }
   const writer = new HistoryWriter({ clock, historyStore, readLastLines })
   const loop = queryLoop(
-    { clock, logger, isManager: () => swarm.status().manager },
+    { clock, logger, swarm },
     {
       name: 'history',
       watch: (signal) => control.watchHappenings({}, signal),

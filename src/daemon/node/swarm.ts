@@ -151,6 +151,11 @@ export class SwarmNode {
     this.#supervisor.onState(listener)
   }
 
+  /** Resolves when `status().manager` is true. Rejects with the signal's reason. */
+  async untilManagerRuns(signal: AbortSignal): Promise<void> {
+    await this.#supervisor.waitFor(({ phase }) => phase === ManagerPhase.RUNNING, signal)
+  }
+
   status(): SwarmStatus {
     const problems = {
       removal: this.#removal,

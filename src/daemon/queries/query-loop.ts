@@ -3,11 +3,12 @@ import type { Clock } from '../../shared/base/clock.ts'
 import { messageOf } from '../../shared/base/errors.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import { ReconcileLoop } from '../../shared/base/reconcile-loop.ts'
+import type { SwarmNode } from '../node/swarm.ts'
 
 export interface QueryLoopComponents {
   readonly clock: Clock
   readonly logger: Logger
-  isManager(): boolean
+  readonly swarm: Pick<SwarmNode, 'untilManagerRuns'>
 }
 
 export interface QueryLoopOptions<Query> {
@@ -24,7 +25,7 @@ export function queryLoop<Query>(
   components: QueryLoopComponents,
   { name, watch, respond }: QueryLoopOptions<Query>,
 ): ReconcileLoop {
-  const { logger, isManager } = components
+  const { logger, swarm } = components
   // The stream of queries breaks whenever the manager stops, so this is no warning. The next leader asks again.
   const disconnected = (error: unknown): void => logger.debug({ reason: messageOf(error) }, `${name} are interrupted`)
   const serve = async (signal: AbortSignal): Promise<void> => {
@@ -34,7 +35,8 @@ export function queryLoop<Query>(
     failed: `cannot respond to ${name}`,
     periodMs: RECONNECT_MS,
     async round(signal) {
-      if (isManager()) await serve(signal).catch(disconnected)
+      await swarm.untilManagerRuns(signal)
+      await serve(signal).catch(disconnected)
     },
   })
 }

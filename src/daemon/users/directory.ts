@@ -45,6 +45,8 @@ const CURRENT_MS = 1_000
 /** Long enough for an election. */
 const CONFIRM_TIMEOUT_MS = 5_000
 const RETRY_MS = 1_000
+/** Without a manager, there is nothing to do until `start` is called again. */
+const WORKER_PERIOD_MS = 60_000
 
 export class UserDirectory {
   /** Undefined if the API was never enabled, or this node is no manager. */
@@ -64,14 +66,16 @@ export class UserDirectory {
     this.#needs = needs
     this.#watching = new ReconcileLoop(needs, {
       failed: 'cannot follow the users',
-      periodMs: RETRY_MS,
+      get periodMs() {
+        return needs.isManager() ? RETRY_MS : WORKER_PERIOD_MS
+      },
       // The stream ends whenever the manager stops, so this is no warning.
       round: (signal) =>
         this.#watch(signal).catch((error: unknown) => needs.logger.debug({ reason: messageOf(error) }, 'watch ended')),
     })
   }
 
-  /** Call it again when the manager may have started, to spare the wait for the next attempt. */
+  /** Call it again whenever the manager may have started. */
   start(): void {
     this.#watching.kick()
   }

@@ -341,14 +341,14 @@ export function createTagQueryLoop(
   { clock, logger }: Basics,
   { control, images, swarm }: { control: ControlClient; images: NodeImages; swarm: SwarmNode },
 ): ReconcileLoop {
-  return tagQueryLoop({ clock, logger, control, images, isManager: () => swarm.status().manager })
+  return tagQueryLoop({ clock, logger, control, images, swarm })
 }
 
 export function createPageQueryLoop(
   { clock, logger }: Basics,
   { control, proxy, swarm }: { control: ControlClient; proxy: HttpProxy; swarm: SwarmNode },
 ): ReconcileLoop {
-  return pageQueryLoop({ clock, logger, control, proxy, isManager: () => swarm.status().manager })
+  return pageQueryLoop({ clock, logger, control, proxy, swarm })
 }
 
 export function createIpamQueryLoop(
@@ -356,7 +356,7 @@ export function createIpamQueryLoop(
   { control, plugins, swarm }: { control: ControlClient; plugins: NodePlugins; swarm: SwarmNode },
 ): ReconcileLoop {
   return queryLoop(
-    { clock, logger, isManager: () => swarm.status().manager },
+    { clock, logger, swarm },
     {
       name: 'IPAM queries',
       watch: (signal) => control.watchIpamQueries({}, signal),
@@ -375,6 +375,7 @@ export function createClusterEvents(
     bus: needs.bus,
     control: needs.control,
     isManager: () => needs.swarm.status().manager,
+    untilManagerRuns: (signal) => needs.swarm.untilManagerRuns(signal),
     onChange: (event) => {
       if (concernsPlugins(event)) needs.globalNetworks.kick()
     },

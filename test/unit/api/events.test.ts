@@ -8,6 +8,7 @@ import { eventMatches } from '../../../src/api/routes/event-filters.ts'
 import { systemRoutes, type SystemDeps } from '../../../src/api/routes/system.ts'
 import type { EngineEvent } from '../../../src/shared/api-types/events.ts'
 import { ClusterEvents } from '../../../src/daemon/events/cluster-events.ts'
+import { sleep } from '../../../src/shared/base/clock.ts'
 import { ManualClock } from '../../kit/manual-clock.ts'
 
 const startOf = (image: string): EngineEvent => ({
@@ -67,6 +68,9 @@ function followTasks(t: TestContext, manager: { isRunning: boolean }) {
     bus: { emit: () => undefined },
     control: { watch },
     isManager: () => manager.isRunning,
+    async untilManagerRuns(signal) {
+      while (!manager.isRunning) await sleep(clock, 100, signal)
+    },
   })
   clusterEvents.start()
   t.after(() => clusterEvents.stop())
