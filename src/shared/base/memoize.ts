@@ -3,7 +3,7 @@
  *
  * @param compute must depend only on its argument, which must never change
  */
-export function memoize<Input extends object, Result extends object | string>(
+export function memoize<Input extends object, Result extends object | string | boolean>(
   compute: (input: Input) => Result,
 ): (input: Input) => Result {
   const results = new WeakMap<Input, Result>()

@@ -8,6 +8,7 @@ import {
   StepKind,
   StepState,
 } from '../../../../../proto/gen/objects.ts'
+import { memoize } from '../../../../shared/base/memoize.ts'
 import type { Release, ReleaseService, Service, ServiceSpec } from '../../../../../proto/gen/objects.ts'
 import { STACK_LABEL } from '../../../../shared/base/stack-labels.ts'
 import { listSlotPaths, withoutSlotVolumes } from '../../../../shared/service-spec/slot-volumes.ts'
@@ -76,6 +77,15 @@ export function findService(view: ReadView, stack: string, name: string): Servic
 /** Returns whether two specs are equivalent, ignoring scaling, forced restarts and adopted volumes. */
 export function isSameVersion(left: ServiceSpec | undefined, right: ServiceSpec | undefined): boolean {
   if (left === undefined || right === undefined) return left === right
+  return versionComparisonOf(left)(right)
+}
+
+/** While a release runs, the leader compares the same pairs of specs in every round. */
+const versionComparisonOf = memoize((left: ServiceSpec) =>
+  memoize((right: ServiceSpec) => compareVersions(left, right)),
+)
+
+function compareVersions(left: ServiceSpec, right: ServiceSpec): boolean {
   if (left.mode?.mode?.$case !== right.mode?.mode?.$case) return false
   const paths = [left, right].flatMap(listSlotPaths)
   const toVersion = (spec: ServiceSpec): ServiceSpec => withRunningState(withoutSlotVolumes(spec, paths), right)
