@@ -1,5 +1,5 @@
 /** Releases the resources of a container's run: network, mounts, cgroups and the runtime's state. */
-import { rm } from 'node:fs/promises'
+import { rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { endsWithin } from '../../shared/base/clock.ts'
 import { pathExists } from '../../shared/base/read-state.ts'
@@ -52,8 +52,7 @@ async function releaseResources(
   const { options, cgroups } = context
   const { id } = container
   await container.copies.end(options.clock)
-  // The network takes longest, so its thread starts first. This thread then releases cgroups and mounts, while libuv's
-  // threads delete files.
+  // The network takes longest, so its thread starts first. This thread meanwhile releases cgroups, mounts and files.
   const steps = [
     () => networkKind(container) === 'sandbox' && releaseNetwork(context, container),
     () => cgroups.remove(cgroupOf(context, container), options.clock),
@@ -78,7 +77,8 @@ async function removeBundle(
   // `forget` runs the container's OCI hooks in the bundle.
   await context.runtime(facts.hostConfig.Runtime).forget(id)
   await endsWithin(context.options.clock, COMMANDS_TIMEOUT_MS, commandsEnded())
-  await rm(bundle, { recursive: true, force: true })
+  // The bundle has a few files in memory. libuv's threads would cost more than their deletion.
+  rmSync(bundle, { recursive: true, force: true })
 }
 
 async function releaseNetwork(context: EngineContext, container: Container): Promise<void> {

@@ -5,8 +5,18 @@
  * their state directory (`exec.fifo`): crun's `start` writes to it, runc's reads from it. This code does the same. When
  * the pipe is missing, it runs the runtime's own `start`.
  */
-import { closeSync, constants, openSync, readFileSync, statSync, unlinkSync, writeFileSync, writeSync } from 'node:fs'
-import { readFile, rm } from 'node:fs/promises'
+import {
+  closeSync,
+  constants,
+  openSync,
+  readFileSync,
+  rmSync,
+  statSync,
+  unlinkSync,
+  writeFileSync,
+  writeSync,
+} from 'node:fs'
+import { readFile } from 'node:fs/promises'
 import { basename, join } from 'node:path'
 import { bestEffort, bestEffortSync } from '../../shared/base/best-effort.ts'
 import type { Clock } from '../../shared/base/clock.ts'
@@ -257,7 +267,7 @@ export class OciRuntime {
     // The OCI specification says that the removal continues if a hook fails.
     if (pathExists(this.#lateHooksMark(id)))
       await bestEffort('run the poststop hooks of a container', () => this.#runtimeCommand('delete', '--force', id))
-    await rm(join(this.#stateRoot, id), { recursive: true, force: true })
+    rmSync(join(this.#stateRoot, id), { recursive: true, force: true })
   }
 
   /** Returns the ids of all containers that the runtime has state for. */
