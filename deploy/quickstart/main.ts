@@ -63,7 +63,7 @@ async function up(layout: Layout): Promise<void> {
   else if (readSetup().layout === layout) {
     await startNodes(hosts, LAYOUTS[layout])
     await waitForLeader(hosts, LAYOUTS[layout])
-    step('the cluster is already running')
+    step('the cluster exists already, and all its nodes run now')
   } else throw new Error('the quick start has other nodes already. To delete them: deploy/quickstart.sh down')
   await show()
 }

@@ -83,7 +83,7 @@ test(
 
       const again = await runCommand(SCRIPT, [])
       assert.equal(again.status, 0, again.stderr)
-      assert.match(again.stdout, /the cluster is already running/)
+      assert.match(again.stdout, /the cluster exists already/)
       for (const { stdout } of [up, again]) await assertEndsWithLink(stdout)
       await eventually('the visitors', async () =>
         (await essaim('service', 'logs', 'demo_web')).includes('url:/missing'),

@@ -114,7 +114,7 @@ test('with sudo, the quick start neither starts a second cluster nor claims to r
 test('the examples of the README work', async () => {
   const commands = commandsOf(join(ROOT, 'README.md')).get('Try it') ?? []
   const output = await laptop.succeed(commands.slice(0, commands.indexOf('npm test')).join('\n'))
-  assert.match(output, /already running.*^Hello, cluster$.*^Hello, world$/ms)
+  assert.match(output, /exists already.*^Hello, cluster$.*^Hello, world$/ms)
 })
 
 test('the commands of the tutorial print what it says', async () => {

@@ -83,7 +83,7 @@ test('a reset connection to the leader causes an election well within the timeou
   assert.ok(cluster.clock.monotonicMs() - before < 300, 'the election waited for the timeout')
 })
 
-/** Forms a cluster, and lets it rest until a moment that depends on the seed, so that all phases of its timers occur. */
+/** Forms a cluster, and lets it rest for a time that depends on the seed, so that all phases of its timers occur. */
 async function formResting(seed: number): Promise<SimCluster> {
   const cluster = new SimCluster({ seed })
   await cluster.form(3)
