@@ -13,15 +13,11 @@ import { PeerWatch } from './peer-watch.ts'
 
 export type ClusterPlane = Pick<NetworkPlane, 'applyCluster' | 'onProgrammed' | 'reaches'>
 
-/*
- * A pause follows each state, and the changes in it are merged. It has two reasons:
- * - The more endpoints a node knows, the larger is the file that each state is stored in.
- * - Much of a state's cost does not depend on how much has changed. So a node that gets changes all the time limits
- *   the rate of its states. The first ones of a burst do not wait, so that a single release is not slowed down.
+/**
+ * The more endpoints a node knows, the more often they change, and the larger is the file that each state is stored in.
+ * So a pause follows each state, and the changes in it are merged.
  */
 const PAUSE_PER_ENDPOINT_MS = 0.5
-const BUSY_PAUSE_MS = 200
-const BURST_STATES = 10
 /** The data plane merges changes for this long by itself. */
 const SHORTEST_PAUSE_MS = 50
 /** Well below the 2 s for which the drain of a task waits for this node. */
@@ -42,8 +38,6 @@ export class NetworkSync {
   /** Assignments that are newer than `#state`, and wait for the end of `#pause`. */
   #pending: { readonly items: AssignedItems; readonly facts: NodeNetworkFacts } | undefined
   #pause: Timer | undefined
-  /** When the whole burst is available again, on the monotonic clock. */
-  #restedAtMs = -Infinity
   #closed = false
   readonly #waiters = new Waiters()
   #generation: number
@@ -143,18 +137,8 @@ export class NetworkSync {
       this.#watch.follow(watchedPeers(this.#state))
     }
     if (this.#state === undefined) return
-    const sizePauseMs = Math.min(this.#state.endpoints.length * PAUSE_PER_ENDPOINT_MS, LONGEST_PAUSE_MS)
-    this.#startPause(Math.max(sizePauseMs, this.#countState()))
+    this.#startPause(Math.min(this.#state.endpoints.length * PAUSE_PER_ENDPOINT_MS, LONGEST_PAUSE_MS))
     this.#plane.applyCluster({ ...withoutNodes(this.#state, this.#watch.silent), sequence: this.#generation })
-  }
-
-  /** Counts a state against the burst. Returns the pause that the limit of the rate needs; 0 or less for none. */
-  #countState(): number {
-    const nowMs = this.#clock.monotonicMs()
-    const burstMs = BURST_STATES * BUSY_PAUSE_MS
-    const usedMs = Math.min(Math.max(this.#restedAtMs - nowMs, 0), burstMs) + BUSY_PAUSE_MS
-    this.#restedAtMs = nowMs + usedMs
-    return usedMs - burstMs
   }
 
   #startPause(pauseMs: number): void {

@@ -187,31 +187,6 @@ test('changes of a large network are merged, unless a task of the node waits for
   assert.deepEqual([plane.applied, plane.state], [4, undefined])
 })
 
-test('a burst of changes waits for no pause, and a lasting stream of them is programmed five times a second', async () => {
-  const plane = new FakePlane()
-  const clock = new ManualClock()
-  const seen: number[] = []
-  const driver = new NetworkSync(plane, clock, 0, (sequence) => void seen.push(sequence))
-  const facts = { nodeId: 'w1', dataPathPort: 4789, dataPathAddress: '' }
-  let sequence = 0
-  /** Returns the number of states that the changes have caused so far. */
-  const change = async (times: number): Promise<number> => {
-    const before = plane.applied
-    for (let done = 0; done < times; done += 1) {
-      driver.apply(new AssignmentSet().items, facts, (sequence += 1), true)
-      await clock.advance(20)
-    }
-    return plane.applied - before
-  }
-  assert.equal(await change(10), 10)
-  await change(50)
-  assert.equal(await change(100), 10)
-  await clock.advance(200)
-  assert.equal(seen.at(-1), sequence)
-  await clock.advance(2_200)
-  assert.equal(await change(10), 10)
-})
-
 test('sequences of an earlier session are not reported to the next', () => {
   const plane = new FakePlane()
   plane.immediate = false
