@@ -22,8 +22,11 @@ import {
 import { ChunkStreams } from './thread/streams.ts'
 import { createTcpTransport } from './transport/index.ts'
 
-/** Interval of the status reports that are not caused by an event, and of the pulse. */
-const STATUS_MS = 1_000
+/**
+ * Interval of the status reports that are not caused by an event, and of the pulse. A stall can seem longer by this
+ * time, so it must be well below the limit at which agents leave their manager.
+ */
+const STATUS_MS = 500
 
 class RaftThread {
   readonly #port: MessagePort

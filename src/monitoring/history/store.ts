@@ -1,7 +1,7 @@
 /** Stores this manager's records, and copies all records to the other managers. See index.ts. */
 import { join } from 'node:path'
 import { bestEffort } from '../../shared/base/best-effort.ts'
-import { sleepUnlessAborted, type Clock } from '../../shared/base/clock.ts'
+import type { Clock } from '../../shared/base/clock.ts'
 import { isInFuture, readDate } from '../../shared/base/dates.ts'
 import { messageOf, unavailable } from '../../shared/base/errors.ts'
 import { SerialQueue } from '../../shared/base/lifecycle.ts'
@@ -38,9 +38,10 @@ export interface HistoryStoreOptions {
 const DEFAULT_KEEP_MS = 30 * 24 * 3_600_000
 const DEFAULT_MAX_BYTES = 100_000_000
 const DEFAULT_PERIOD_MS = 10_000
-/** Each call costs both managers a TLS handshake. So a pause follows each copy, and collects further records. */
-const COPY_PAUSE_PERIODS = 0.1
-/** Files that were equal are compared again after this many periods, because the other one may have been lost. */
+/**
+ * Files that were equal are compared again after this many periods, because the other one may have been lost. Each
+ * comparison costs both managers a TLS handshake.
+ */
 const COMPARISON_PERIODS = 6
 const IDLE_CHECK_MS = 8_000
 /** With the period of the rounds, a record that may wait is written within a minute. */
@@ -229,7 +230,7 @@ export class ManagerHistoryStore implements HistoryStore {
   }
 
   #createCopyLoop(nodeId: string): ReconcileLoop {
-    const { clock, logger } = this.#components
+    const { logger } = this.#components
     const { periodMs = DEFAULT_PERIOD_MS } = this.#options
     const round = async (signal: AbortSignal): Promise<void> => {
       // Marked first, so that a change during the copy removes the mark.
@@ -241,7 +242,6 @@ export class ManagerHistoryStore implements HistoryStore {
         this.#upToDate.delete(nodeId)
         logger.debug({ nodeId, reason: messageOf(error) }, 'history not copied')
       }
-      await sleepUnlessAborted(clock, COPY_PAUSE_PERIODS * periodMs, signal)
     }
     const failed = 'the history store cannot be copied'
     return new ReconcileLoop(this.#components, { failed, periodMs: COMPARISON_PERIODS * periodMs, round })

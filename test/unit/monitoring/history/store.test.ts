@@ -16,6 +16,7 @@ import { timedOut } from '../../../kit/timeout.ts'
 import { toJumpedDate, YEAR_MS } from '../../../kit/wrong-date.ts'
 
 const DAY_MS = 24 * 3_600_000
+const PERIOD_MS = 50
 const threadUrl = new URL('../../../../src/monitoring/history/thread.ts', import.meta.url)
 const RECORD = { kind: 'note', subject: 'service/web', stack: '', user: '', atMs: 1, keepMs: DAY_MS, data: 0 }
 
@@ -28,10 +29,10 @@ function setUp(t: TestContext) {
     await cluster.stop()
     rmSync(root, { recursive: true })
   })
-  const start = (nodeId: string, peers: Peers, periodMs = 50): ManagerHistoryStore => {
+  const start = (nodeId: string, peers: Peers): ManagerHistoryStore => {
     const historyStore = new ManagerHistoryStore(
       { clock: systemClock(), logger: silentLogger, peers, manager: () => ({ clusterId: 'c', nodeId }) },
-      { directory: join(root, nodeId), threadUrl, periodMs },
+      { directory: join(root, nodeId), threadUrl, periodMs: PERIOD_MS },
     )
     started.push(historyStore)
     historyStore.start()
@@ -62,22 +63,17 @@ test('a new manager gets the records of a lost manager from the remaining one', 
   await untilCount(start('c', await cluster.add('c', 'manager')), 501)
 })
 
-test('a stream of records reaches another manager in far fewer calls', async (t) => {
+test('managers with equal files compare them only in every sixth round', async (t) => {
   const { cluster, start } = setUp(t)
   const peers = await cluster.add('a', 'manager')
+  start('a', peers).add({ kind: 'note', subject: 'x', data: 0 })
+  await untilCount(start('b', await cluster.add('b', 'manager')), 1)
   const calls = t.mock.method(peers, 'call')
-  // With the default period, the pause between two copies is a second.
-  const first = start('a', peers, 10_000)
-  const second = start('b', await cluster.add('b', 'manager'), 10_000)
   const startedMs = performance.now()
-  for (let count = 1; count <= 30; count++) {
-    first.add({ kind: 'note', subject: 'x', data: count })
-    await untilCount(first, count)
-    await delay(10)
-  }
-  await untilCount(second, 30)
-  const copies = 1 + Math.ceil((performance.now() - startedMs) / 1_000)
-  assert.ok(calls.mock.callCount() <= 3 * copies, `${calls.mock.callCount()} calls`)
+  await delay(30 * PERIOD_MS)
+  const rounds = (performance.now() - startedMs) / PERIOD_MS
+  // The copy of the record may still be ending.
+  assert.ok(calls.mock.callCount() <= 4 + rounds / 6, `${calls.mock.callCount()} calls in ${rounds} rounds`)
 })
 
 test('a corrupt history store file is set aside and filled again by the other managers', async (t) => {
