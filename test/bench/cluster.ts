@@ -86,7 +86,13 @@ async function untilRunning(nodes: Nodes, version: string): Promise<void> {
 }
 
 async function remove(nodes: Nodes): Promise<void> {
-  await nodes[0]!.docker('stack', 'rm', ...STACKS)
+  const hasRemovedStacks = async (): Promise<boolean> => {
+    const { status, stderr } = await nodes[0]!.tryDocker('stack', 'rm', ...STACKS)
+    // Swarm sometimes refuses to remove a network that a stopping task still uses.
+    if (status !== 0) process.stderr.write(`${nodes[0]!.kind} must be asked again: ${stderr}`)
+    return status === 0
+  }
+  await eventually('the removal of the stacks', hasRemovedStacks, TIMEOUT_MS)
   await eventually('all servers to stop', async () => findServers(nodes).length === 0, TIMEOUT_MS)
   for (const node of nodes) {
     const isEmpty = async (): Promise<boolean> => (await node.docker('ps', '--all', '--quiet')) === ''
