@@ -1,4 +1,4 @@
-/** Data that was written before its replica had an identity keeps its hostname: after an upgrade, and a migration. */
+/** A replica with data keeps its hostname through an upgrade, and through a migration from Compose. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { eventually, PRODUCT, TestCluster } from '../kit/cluster.ts'
@@ -55,7 +55,8 @@ test('an upgrade keeps the hostnames and addresses of running tasks, and of thos
   writeProject(sh, 2, nodes)
   await sh.run('essaim stack deploy shop')
   assert.deepEqual(await readIdentities(), before)
-  assert.match(await m1.docker('inspect', '--format', '{{.Config.Env}}', container), /VERSION=2/)
+  const hostname = await m1.docker('exec', 'shop_m1', 'busybox', 'hostname')
+  assert.match(await m1.docker('inspect', '--format', '{{.Config.Env}}', hostname), /VERSION=2/)
   await sh.run('essaim stack rm --detach=false shop; essaim stack deploy shop')
   assert.equal(await read('hostname'), before.hostnames)
 })
