@@ -2,9 +2,10 @@
  * Opens connections to an engine over a unix socket, TCP, TLS or ssh. The modules for TLS and ssh are loaded only when
  * needed.
  */
+import type { ChildProcessByStdio } from 'node:child_process'
 import { request as httpRequest, type ClientRequest, type RequestOptions } from 'node:http'
 import { connect, isIP, type Socket } from 'node:net'
-import { Duplex } from 'node:stream'
+import { Duplex, type Readable, type Writable } from 'node:stream'
 import { failedPrecondition, unavailable } from '../shared/base/errors.ts'
 import type { EngineEndpoint, SshDestination, TlsFiles } from './endpoint.ts'
 
@@ -106,15 +107,46 @@ export function sshArguments({ user, host, port, socket }: SshDestination): read
   ]
 }
 
+/**
+ * Returns a program's input and output as one connection. It closes when all output has been read, and discards what is
+ * written after the program's exit.
+ *
+ * `Duplex.from` would lose the end of the output: Node destroys a program's input at its exit, and `Duplex.from` then
+ * destroys the output too, with whatever a slow reader has left in it.
+ */
+export function toTunnel(child: ChildProcessByStdio<Writable, Readable, Readable | null>): Duplex {
+  const { stdin, stdout } = child
+  const tunnel = new Duplex({
+    allowHalfOpen: false,
+    read: () => void stdout.resume(),
+    write: (chunk: Buffer, _encoding, done) => void stdin.write(chunk, () => done()),
+    final(done) {
+      stdin.end()
+      done()
+    },
+    destroy(error, done) {
+      stdin.destroy()
+      stdout.destroy()
+      done(error)
+    },
+  })
+  stdout.on('data', (chunk: Buffer) => {
+    if (!tunnel.push(chunk)) stdout.pause()
+  })
+  // The end waits for the exit, so that the caller can turn a failure of the program into an error first.
+  child.on('close', () => tunnel.push(null))
+  child.on('error', (error) => tunnel.destroy(error))
+  stdout.on('error', (error) => tunnel.destroy(error))
+  stdin.on('error', () => undefined)
+  // The request also reports an error. Without this listener, an error after the request's end would stop the process.
+  return tunnel.on('error', () => undefined)
+}
+
 async function dialThroughSsh(destination: SshDestination): Promise<Duplex> {
   if (destination.tunnel) return destination.tunnel()
   const { spawn } = await import('node:child_process')
   const child = spawn('ssh', sshArguments(destination), { stdio: ['pipe', 'pipe', 'inherit'] })
-  const tunnel = Duplex.from({ readable: child.stdout, writable: child.stdin })
-  // The request also reports this error. Without this listener, an error after the request's end would stop the
-  // process.
-  tunnel.on('error', () => undefined)
-  child.on('error', (error) => tunnel.destroy(error))
+  const tunnel = toTunnel(child)
   child.on('exit', (status) => {
     if (status === 0 || status === null) return
     tunnel.destroy(

@@ -144,18 +144,34 @@ for (const [client, file] of Object.entries(CLIENTS)) {
 /** A substitute for ssh. It skips its own flags, and runs the command locally. */
 const SSH = '#!/bin/sh\nwhile [ "$1" != -- ]; do shift; done\nshift 2\nexec sh -c "$*"\n'
 
-test("a container's input and output work over ssh", async () => {
+/** Returns the environment of a client that reaches the engine through that substitute. */
+function overSsh(): Record<string, string> {
   writeFileSync(join(directory, 'ssh'), SSH, { mode: 0o755 })
-  const env = {
+  return {
     PATH: `${directory}:${join(PRODUCT, 'bin')}:${process.env['PATH'] ?? ''}`,
     DOCKER_HOST: `ssh://me@far.example${host.socket}`,
     DOCKER_CONFIG: directory,
   }
+}
+
+test("a container's input and output work over ssh", async () => {
+  const env = overSsh()
   for (const file of [DOCKER, CLIENTS.essaim]) {
     assert.deepEqual(
       await runCommand(file, ['run', '--rm', '-i', 'demo:1', 'sh', '-c', 'cat; exit 6'], { env, input: 'from afar\n' }),
       { status: 6, stdout: 'from afar\n', stderr: '' },
     )
+  }
+})
+
+test('a slow reader gets the end of a dump over ssh', async () => {
+  const bytes = 2_000_000
+  const readSlowly = 'for each in $(seq 50); do head -c 65536; sleep 0.02; done | wc -c'
+  await host.docker('run', '--detach', '--name', 'dumped', 'demo:1', 'sleep', 'infinity')
+  for (const client of [DOCKER, CLIENTS.essaim]) {
+    const line = `${client} exec dumped busybox head -c ${bytes} /dev/zero | ${readSlowly}`
+    const result = await runCommand('sh', ['-c', line], { env: overSsh() })
+    assert.deepEqual(result, { status: 0, stdout: `${bytes}\n`, stderr: '' }, client)
   }
 })
 

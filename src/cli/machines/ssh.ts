@@ -7,7 +7,7 @@ import { once } from 'node:events'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { Duplex, type Readable } from 'node:stream'
+import type { Duplex, Readable } from 'node:stream'
 import { failedPrecondition, invalidArgument, systemErrorCode, unavailable } from '../../shared/base/errors.ts'
 import { runProgram } from '../../shared/base/program.ts'
 import { toPlainLines } from '../../shared/base/safe-text.ts'
@@ -15,7 +15,7 @@ import { createEngineClient, type EngineClient } from '../client.ts'
 import type { Cli } from '../command.ts'
 import { ask } from '../confirm.ts'
 import { parseHost, type SshDestination } from '../endpoint.ts'
-import { quoted, sshArguments } from '../transport.ts'
+import { quoted, sshArguments, toTunnel } from '../transport.ts'
 
 /** The status with which ssh reports its own failures. */
 const SSH_FAILED = 255
@@ -125,9 +125,7 @@ export class SshMachine implements AsyncDisposable {
     const tunnel = (): Duplex => {
       const child = this.start('exec essaim --host unix:///run/essaim.sock system dial-stdio')
       child.stderr.resume()
-      const stream = Duplex.from({ readable: child.stdout, writable: child.stdin }).on('error', () => undefined)
-      child.on('error', (error) => stream.destroy(error))
-      return stream
+      return toTunnel(child)
     }
     return createEngineClient({ kind: 'ssh', url: this.url, destination: { ...this.#destination, tunnel } })
   }

@@ -169,7 +169,8 @@ test('a failing or missing ssh gives an error message without a stack trace', as
   }
   assert.deepEqual(await over('#!/bin/sh\necho no way there >&2; exit 255\n'), {
     status: 1,
-    stderr: 'no way there\nCannot connect to the engine at ssh://far.example. Is essaimd running?\n',
+    stderr:
+      'no way there\nssh to far.example has exited with exit status 255, make sure the URL is valid, and essaim or docker is installed on the remote host\n',
   })
   assert.deepEqual(await over(''), {
     status: 1,
