@@ -45,6 +45,7 @@ volumes: { data: {} }`
 let cluster: TestCluster
 let m1: TestHost, w1: TestHost
 let project: string
+let target: string
 let days = 0
 const times = new Map<TestHost, FakeTime>()
 const scenario = createScenario(() => cluster)
@@ -58,6 +59,8 @@ async function boot(host: TestHost): Promise<void> {
 /** Timers are monotonic, so a running daemon would not notice that days have passed. */
 async function passDays(count: number, returning: readonly TestHost[] = cluster.hosts): Promise<void> {
   await Promise.all(cluster.hosts.map(({ host }) => host.kill()))
+  // The lock of a killed restic expires after 30 minutes, but restic runs in a sandbox and does not see the days pass.
+  for (const lock of globSync(join(target, '**/locks/*'))) rmSync(lock)
   days += count
   for (const time of times.values()) time.shift(days * DAY_MS)
   for (const host of returning) await boot(host)
@@ -108,7 +111,7 @@ before(async () => {
     cluster.importDemoImage('base:1', [m1]),
   ])
   project = join(m1.host.stateDir, 'project')
-  const target = join(m1.host.stateDir, 'backups')
+  target = join(m1.host.stateDir, 'backups')
   for (const directory of [project, target]) mkdirSync(directory)
   const certificate = join(m1.host.stateDir, 'shop.pem')
   writeFileSync(certificate, selfSigned('DNS:shop.test', { days: HTTPS_DAYS }))
