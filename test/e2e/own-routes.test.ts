@@ -238,7 +238,9 @@ testRoutes('machines', async () => {
   await (await client.download('GET /migration/programs')).toArray()
 })
 
-test('every declared route was called with success, or is listed as left out', () => {
-  const unseen = Object.keys(OWN_ROUTES).filter((name) => !checker.seen.has(name))
-  assert.deepEqual(unseen.sort(), Object.values(LEFT_OUT).flat().sort())
-})
+// An older command does not know the newest routes.
+if (CLIENT === PRODUCT)
+  test('every declared route was called with success, or is listed as left out', () => {
+    const unseen = Object.keys(OWN_ROUTES).filter((name) => !checker.seen.has(name))
+    assert.deepEqual(unseen.sort(), Object.values(LEFT_OUT).flat().sort())
+  })
