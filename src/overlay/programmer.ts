@@ -7,7 +7,7 @@ import { HostPlanner } from './plan/host-plan.ts'
 import { linksOf } from './plan/observed-links.ts'
 import { NO_LINKS, planLinks, routedBridges, toEntryTables, type HostLinks, type LinkProgramme } from './plan/links.ts'
 import type { Model } from './plan/model.ts'
-import { ALIAS_PREFIX, isOfTunnel, isOverlayBridge } from './model/names.ts'
+import { ALIAS_PREFIX, isOfTunnel, isOverlayBridge, WIREGUARD_LINK } from './model/names.ts'
 import { planTableRepair } from './rules/repair.ts'
 import { planChange, planRemoval, planWhole, type Ruleset, type TableChange } from './model/ruleset.ts'
 import { changedPorts, type UdpPorts } from './plan/udp-ports.ts'
@@ -106,26 +106,20 @@ export class Programmer {
     this.#applied = { ...NOTHING_APPLIED, links: await this.#observeLinks() }
   }
 
-  /** Returns the links with the plane's alias, and its bridges whose creation was interrupted. */
+  /** Returns the links with the plane's alias, and those whose creation was interrupted before they got it. */
   async #observeLinks(): Promise<HostLinks> {
     const observation = await this.#kernel.observe('', 'host')
     const { bridges } = this.#madeLinks()
-    const isUnfinished = (link: ObservedLink): boolean =>
-      link.alias === '' && link.kind === 'bridge' && (bridges.has(link.name) || isOverlayBridge(link.name))
+    const isUnfinished = (link: ObservedLink): boolean => link.alias === '' && isBridgeOrTunnel(link, bridges)
     const isOurs = (link: ObservedLink): boolean => link.alias.startsWith(`${ALIAS_PREFIX} ${this.#owner} `)
     return linksOf(observation, (link) => isOurs(link) || isUnfinished(link))
   }
 
-  /** Deletes ports and tunnels whose creation was interrupted, because their state is unknown. */
+  /** Deletes ports whose creation was interrupted, because their state is unknown. */
   async removeUnfinished(): Promise<void> {
     const { links } = await this.#kernel.observe('', 'brief')
     const { ports } = this.#madeLinks()
-    const unfinished = links.filter(
-      (link) =>
-        link.alias === '' &&
-        ((link.kind === 'veth' && ports.has(link.name)) ||
-          (link.kind === 'vxlan' && isTunnel(link.name) && isOfTunnel(link.macAddress))),
-    )
+    const unfinished = links.filter((link) => link.alias === '' && link.kind === 'veth' && ports.has(link.name))
     await this.#kernel.run(
       unfinished.map((link) => ({ do: 'link.delete', ns: '', name: link.name, tolerate: ['ENODEV'] })),
       { continueAfterFailure: true },
@@ -303,4 +297,9 @@ export class Programmer {
   }
 }
 
-const isTunnel = (name: string): boolean => /^vx\d+$/.test(name)
+/** Recognises the plane's bridges and tunnels without their alias. */
+function isBridgeOrTunnel({ kind, name, macAddress }: ObservedLink, localBridges: ReadonlySet<string>): boolean {
+  if (kind === 'bridge') return localBridges.has(name) || isOverlayBridge(name)
+  if (kind === 'vxlan') return /^vx\d+$/.test(name) && isOfTunnel(macAddress)
+  return kind === 'wireguard' && name === WIREGUARD_LINK
+}

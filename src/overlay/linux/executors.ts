@@ -3,7 +3,7 @@ import { closeSync, openSync, readdirSync, readFileSync, writeFileSync, writeSyn
 import { bestEffortSync } from '../../shared/base/best-effort.ts'
 import { libc } from '../../shared/base/libc.ts'
 import { EssaimError, messageOf, systemErrorCode } from '../../shared/base/errors.ts'
-import { ALIAS_PREFIX } from '../model/names.ts'
+import { WIREGUARD_LINK } from '../model/names.ts'
 import { CONNECTION, OVERLAY_MARK, planRouting } from '../model/routing.ts'
 import { TABLE } from '../model/ruleset.ts'
 import { openProbeSocket, probeClient } from './client-probe.ts'
@@ -115,7 +115,7 @@ function observe(spaces: Namespaces, step: StepOf<'observe'>): Observation {
   const observation = spaces.route(step.ns).observe(step.depth)
   const link =
     step.depth === 'host'
-      ? observation.links.find((each) => each.kind === 'wireguard' && each.alias.startsWith(ALIAS_PREFIX))
+      ? observation.links.find((each) => each.kind === 'wireguard' && each.name === WIREGUARD_LINK)
       : undefined
   return link === undefined
     ? observation

@@ -134,6 +134,11 @@ it('the overlay carries an encrypted network through WireGuard only, or refuses 
   line.say('x')
   assert.equal(await line.line(), `second ${ADDRESSES[0]!}`)
 
+  // A failure right after the creation of the device leaves it without keys, an address and the alias.
+  one.sh('ip link del essaim-wg && ip link add essaim-wg type wireguard')
+  await one.call('audit', [])
+  assert.deepEqual(await lab.ask(states[0].netnsPath, 'tcp', ADDRESSES[1]!, 80), [`second ${ADDRESSES[0]!}`])
+
   // Another program deletes the tunnel. Nothing is sent unencrypted, and the audit restores the tunnel.
   one.sh('ip link del essaim-wg')
   assert.match((await lab.ask(states[0].netnsPath, 'tcp', ADDRESSES[1]!, 80))[0]!, /^ERROR/)

@@ -81,6 +81,7 @@ const DAMAGE: readonly [string, 'inside' | 'host', string][] = [
   ['a bridge down', 'host', 'ip link set ov4097 down'],
   ['the address of a bridge removed', 'host', 'ip addr flush dev ov4097'],
   ['a tunnel deleted', 'host', 'ip link del vx4097'],
+  ['a tunnel as a failed creation leaves it', 'host', 'ip link set vx4097 down nomaster alias ""'],
 ]
 
 it('the network plane reverts external changes at the next audit and at the next start', async () => {
