@@ -13,6 +13,7 @@ declare -A packages=(
   [haproxy]=haproxy [nginx]=nginx-light [php]=php-cli [git]=git [getfattr]=attr [setpriv]=util-linux [mkfs.ext4]=e2fsprogs
   [pebble]=pebble [knotd]=knot [socat]=socat [bindfs]=bindfs [ssh-add]=openssh-client [wireguard-go]=wireguard-go [wg]=wireguard-tools [ufw]=ufw
   [tcpdump]=tcpdump [ps]=procps [ssh-keygen]=openssh-client [chromium]=chromium [sshd]=openssh-server [faketime]=faketime
+  [ethtool]=ethtool
   # Benchmarks compare with dockerd. The end-to-end tests use its client as well as our own.
   [dockerd]=docker.io
 )

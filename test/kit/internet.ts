@@ -45,7 +45,11 @@ export async function putBehindNat(
     }'`,
   )
   await readdress(network, host, `${prefix}.2`, `${prefix}.1`)
+  // A network card completes the checksums before a router sees a packet. A virtual link does not, and Linux's NAT then
+  // corrupts the outer checksum of VXLAN packets.
+  await setChecksumOffload(host, 'off')
   return async () => {
+    await setChecksumOffload(host, 'on')
     await outside(
       network,
       `nft delete table ip nat${numberOf(host)}
@@ -56,6 +60,9 @@ export async function putBehindNat(
     await readdress(network, host, host.address, network.gateway)
   }
 }
+
+const setChecksumOffload = ({ host }: TestHost, state: 'on' | 'off'): Promise<string> =>
+  host.run(['ethtool', '--offload', 'eth0', 'tx', state])
 
 async function readdress(network: HostNetwork, host: TestHost, address: string, gateway: string): Promise<void> {
   const script = `ip -4 address flush dev eth0; ip address add ${address}/24 dev eth0; ip route replace default via ${gateway}`
