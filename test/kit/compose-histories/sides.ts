@@ -152,6 +152,19 @@ export class ComposeSide implements Side {
   }
 }
 
+/** With `restart: "no"`, a drain starts only a server again, which here is the one with the published port. */
+const listEndedByDrain = ({ servers }: Project): readonly string[] =>
+  servers.slice(1).flatMap(({ name, restart }) => (restart === 'no' ? name : []))
+
+/** Returns whether a drain has failed only because of the services that it must not start again. */
+function namesOnlyEndedByDrain(stderr: string, projects: readonly Project[]): boolean {
+  const expected = projects.flatMap((project) =>
+    listEndedByDrain(project).map((name) => `${project.name}_${name} (nothing replaces its task)`),
+  )
+  const named = /these do not run again: (.+); see /.exec(stderr)?.[1]?.split(', ')
+  return named?.every((each) => expected.includes(each)) ?? false
+}
+
 export class EssaimSide implements Side {
   readonly name = 'essaim'
   readonly #cluster: TestCluster
@@ -250,11 +263,11 @@ export class EssaimSide implements Side {
     const env = { DOCKER_HOST: `unix://${this.#manager.socket}` }
     const result = await runIn('/', [ESSAIM, 'node', 'drain', name], env)
     const isTied = projects.some(({ servers }) => servers.some(({ storage }) => storage.includes('host directory')))
-    if (!isTied || !result.stderr.includes('wait until it is active again')) assertSuccess(result)
+    const waitsForNode = isTied && result.stderr.includes('wait until it is active again')
+    if (!waitsForNode && !namesOnlyEndedByDrain(result.stderr, projects)) assertSuccess(result)
     await this.#manager.docker('node', 'update', '--availability', 'active', name)
-    // With `restart: "no"`, a drain starts only a server again, which here is the one with the published port.
     for (const project of projects) {
-      const ended = project.servers.slice(1).flatMap((server) => (server.restart === 'no' ? server.name : []))
+      const ended = listEndedByDrain(project)
       if (ended.length > 0) await essaim(this.#manager, 'stack', 'start', '--no-deps', project.name, ...ended)
     }
   }
