@@ -223,8 +223,7 @@ test('a copy within the budget leaves neither the source nor its blocks in the p
   await copy.pass({ live: true, budget, signal })
   assert.ok(before > 0 && before < 1e6)
   assert.equal(await measureCached('db'), before)
-  // The kernel may ignore the advice for a few pages that it still holds.
-  assert.ok((await measureCached(`${dirname(copy.target)}/blocks/*`)) < 1e6)
+  assert.equal(await measureCached(`${dirname(copy.target)}/blocks/*`), 0)
 })
 
 test('the holes of a file of a terabyte are neither read nor written', async () => {
