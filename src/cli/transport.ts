@@ -147,8 +147,10 @@ async function dialThroughSsh(destination: SshDestination): Promise<Duplex> {
   const { spawn } = await import('node:child_process')
   const child = spawn('ssh', sshArguments(destination), { stdio: ['pipe', 'pipe', 'inherit'] })
   const tunnel = toTunnel(child)
-  child.on('exit', (status) => {
-    if (status === 0 || status === null) return
+  child.on('exit', (status, signal) => {
+    if (status === 0) return
+    if (signal !== null)
+      return void tunnel.destroy(unavailable('ssh', `ssh to ${destination.host} was killed by ${signal}`))
     tunnel.destroy(
       unavailable(
         'ssh',

@@ -172,6 +172,10 @@ test('a failing or missing ssh gives an error message without a stack trace', as
     stderr:
       'no way there\nssh to far.example has exited with exit status 255, make sure the URL is valid, and essaim or docker is installed on the remote host\n',
   })
+  assert.deepEqual(await over('#!/bin/sh\nkill -9 $$\n'), {
+    status: 1,
+    stderr: 'ssh to far.example was killed by SIGKILL\n',
+  })
   assert.deepEqual(await over(''), {
     status: 1,
     stderr: 'Cannot connect to the engine at ssh://far.example. Is essaimd running?\n',
