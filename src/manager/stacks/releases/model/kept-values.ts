@@ -85,10 +85,23 @@ export function describeKeptValues(record: VariableRecord): {
 
 /** Takes the lines for each variable from the first part that has any. */
 function joinLines(parts: readonly VariableFile[]): readonly VariableLine[] {
-  const seen = new Set<string>()
-  return parts.flatMap(({ Lines }) => {
-    const unseen = Lines.filter(({ Name }) => !seen.has(Name))
-    for (const { Name } of unseen) seen.add(Name)
-    return unseen
-  })
+  return parts.map(({ Lines }) => Lines).reduce(withMissingLines, [])
+}
+
+/**
+ * Adds the lines of the variables that `joined` lacks. Each stays ahead of the lines that follow it in its part, because
+ * a reference sees only the lines above it.
+ */
+function withMissingLines(joined: readonly VariableLine[], part: readonly VariableLine[]): readonly VariableLine[] {
+  const unmatched = Map.groupBy(joined, ({ Name }) => Name)
+  const missingAbove = new Map<VariableLine, readonly VariableLine[]>()
+  let missing: VariableLine[] = []
+  for (const line of part) {
+    if (!unmatched.has(line.Name)) missing.push(line)
+    const match = unmatched.get(line.Name)?.shift()
+    if (match === undefined) continue
+    missingAbove.set(match, missing)
+    missing = []
+  }
+  return [...joined.flatMap((line) => [...(missingAbove.get(line) ?? []), line]), ...missing]
 }

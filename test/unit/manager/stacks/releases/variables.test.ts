@@ -118,6 +118,19 @@ test('a client without the untracked env files changes no service, and leaves th
   await fc.assert(property, { ...RUNS, numRuns: RUNS.numRuns / 4 })
 })
 
+test('a client without .env gets its lines in their order, on which the values of references depend', async () => {
+  const services = { web: { env_file: '.env', environment: { URL: '${URL}' } } }
+  for (const lines of [
+    ['HOST=db', 'URL=redis://${HOST:-localhost}'],
+    ['URL=redis://${HOST:-localhost}', 'HOST=db'],
+  ]) {
+    const team = await Team.start()
+    await deploy(team, { services, files: { '.env': lines.join('\n') } })
+    const { Changes } = await team.scene.plan(toDeployment(team, { services, files: {} }))
+    assert.deepEqual(Changes, [])
+  }
+})
+
 test('storing the values of local files changes no service, and leaves none of them in use', async () => {
   const team = await Team.start()
   const property = fc.property(project, (generated) => {
