@@ -54,8 +54,8 @@ export function listOffenders(
 function listTaskOffenders(view: ReadView, account: StoredUser, tasks: readonly Task[]): readonly Offender[] {
   // Replicas share their spec, so most of them need no check of their own.
   const bySpec = Map.groupBy(tasks, ({ spec }) => spec)
-  const toKey = ({ serviceAnnotations, containment }: Task): string =>
-    JSON.stringify([serviceAnnotations?.name, containment])
+  const toKey = ({ serviceAnnotations, containment, endpoint }: Task): string =>
+    JSON.stringify([serviceAnnotations?.name, containment, endpoint?.spec])
   const groups = [...bySpec.values()].flatMap((sharing) => [...Map.groupBy(sharing, toKey).values()])
   return groups.flatMap((group) => {
     const misfit = group[0] && findTaskExcess(view, account, group[0])

@@ -8,7 +8,7 @@ import { findAccount, isDelegated } from './accounts.ts'
 import { claimMounts, confineService } from './claims.ts'
 import { authorizeHostGateway } from './containment.ts'
 import { formatOptions, refusal } from './refusals.ts'
-import { authorizeSpec } from './services.ts'
+import { authorizePorts, authorizeSpec } from './services.ts'
 import { authorizeShell, containerIn } from './tasks.ts'
 import { mayDeploy, nameOf, stackOwning, type Deployer, type MissingGrant, type WholeStore } from './users.ts'
 
@@ -85,11 +85,13 @@ export function listTaskMisfits(facts: WholeStore, account: StoredUser): readonl
     (task) => isLive(task) && mayDeploy(account, ownerOf(task.serviceAnnotations?.labels)),
   )
   // Replicas have equal specs, so it is enough to check one of them.
-  const distinct = new Map(tasks.map((task) => [JSON.stringify([task.serviceAnnotations, task.spec]), task]))
+  const toKey = ({ serviceAnnotations, spec, endpoint }: Task): string =>
+    JSON.stringify([serviceAnnotations, spec, endpoint?.spec])
+  const distinct = new Map(tasks.map((task) => [toKey(task), task]))
   return [...distinct.values()].flatMap((task) => findTaskMisfit(facts, account, task) ?? [])
 }
 
-/** Checks the spec of one task. Returns undefined if it fits. */
+/** Checks the spec and the ports of one task. Returns undefined if it fits. */
 export const findTaskMisfit = (facts: WholeStore, account: StoredUser, task: Task): Misfit | undefined =>
   findMisfit(facts, account, task.serviceAnnotations?.name ?? '', (admin) => authorizeTask(admin, task))
 
@@ -106,11 +108,13 @@ function isLive({ status, desiredState, nodeId }: Task): boolean {
   return !hasEnded && !neverStarts
 }
 
-function authorizeTask(deployer: Deployer, { spec, serviceAnnotations }: Task): void {
+function authorizeTask(deployer: Deployer, { spec, serviceAnnotations, endpoint }: Task): void {
   const container = containerIn(spec)
   if (spec === undefined || container === undefined) return
   const value = claimMounts(deployer, serviceAnnotations?.name ?? '', container)
   authorizeShell(deployer, { serviceAnnotations, spec: { ...spec, runtime: { $case: 'container', value } } })
+  // A task holds its host ports itself, even after its service has dropped them.
+  authorizePorts(deployer, endpoint?.spec, endpoint?.spec)
 }
 
 /** Runs a check with an admin's access, and collects its refusals. Returns undefined if there are none. */

@@ -1,5 +1,6 @@
 /** Checks that a service fits the grants and limits of its stack. Each `deployer` here is the stack's account. */
-import { MountType, ReleaseState, TaskState, type Service, type ServiceSpec } from '../../../proto/gen/objects.ts'
+import { MountType, ReleaseState, TaskState } from '../../../proto/gen/objects.ts'
+import type { EndpointSpec, Service, ServiceSpec } from '../../../proto/gen/objects.ts'
 import { ADDED_CONSTRAINTS_LABEL, ADDED_VOLUMES_LABEL } from '../api-types/migration-labels.ts'
 import { CONFINED_LABEL } from '../base/stack-labels.ts'
 import { isPlaceholder } from '../releases/built-images.ts'
@@ -80,7 +81,7 @@ export function authorizeSpec(deployer: Deployer, before: Service | undefined, a
   authorizeTaskSpec(deployer, spec.task, spec.annotations)
   authorizeDump(deployer, after.id, spec)
   authorizeNamesOnNetworks(deployer, stack, { task: spec.task, before: before?.spec?.task }, nameOf(after))
-  authorizePorts(deployer, before?.spec, spec)
+  authorizePorts(deployer, before?.spec?.endpoint, spec.endpoint)
   authorizeRoutes(deployer, stack, before, after)
 }
 
@@ -188,14 +189,18 @@ const CLUSTER_PORTS = [80, 443, 2376, 2377, 2378, 4789, 4790, 7946]
  * port, a deployer could prevent a node from becoming a manager, for example.
  * @throws permission-denied `not-granted`
  */
-function authorizePorts(deployer: Deployer, before: ServiceSpec | undefined, { endpoint }: ServiceSpec): void {
+export function authorizePorts(
+  deployer: Deployer,
+  before: EndpointSpec | undefined,
+  after: EndpointSpec | undefined,
+): void {
   const { user, facts } = deployer
   const grants = grantsOf(user, 'Ports').map(parsePortGrant)
   const { api, http, dataPathPort = 0 } = facts.cluster() ?? {}
   const chosen = [api?.port, http?.httpPort, http?.httpsPort, dataPathPort, dataPathPort && dataPathPort + 1]
-  const published = new Set(before?.endpoint?.ports.map(({ publishedPort }) => publishedPort))
+  const published = new Set(before?.ports.map(({ publishedPort }) => publishedPort))
   const reserved = [...CLUSTER_PORTS, ...chosen].filter((port = 0) => !published.has(port))
-  for (const config of endpoint?.ports ?? []) {
+  for (const config of after?.ports ?? []) {
     const { publishedPort: port } = config
     const usable = reserved.includes(port) ? grants.filter(({ first, last }) => first === last) : grants
     if (usable.some((grant) => coversPort(grant, config))) continue

@@ -16,7 +16,7 @@ const REACH = [
   { value: 'metadata', protection: 'blocksMetadata', action: "reach the cloud's metadata" },
 ] as const satisfies readonly { value: string; protection: keyof Containment; action: string }[]
 
-/** Checks what a task has or would get: its spec, and the destinations that its node lets it reach. */
+/** Checks what a task has or would get: its spec, its ports, and the destinations that its node lets it reach. */
 export function findTaskExcess(facts: WholeStore, account: StoredUser, task: Task): Misfit | undefined {
   const misfit = findTaskMisfit(facts, account, withoutRemovedObjects(facts, task))
   if (misfit !== undefined) return misfit

@@ -10,7 +10,8 @@ import { test } from 'node:test'
 import fc from 'fast-check'
 import { ControlService, PutUserRequest, RemoveAccessRequest } from '../../../../proto/gen/control.ts'
 import { UpdateServiceRequest } from '../../../../proto/gen/control.ts'
-import { FailureAction, TaskState, UpdateConfig, type ServiceSpec, type Task } from '../../../../proto/gen/objects.ts'
+import { FailureAction, PublishMode, TaskState, UpdateConfig } from '../../../../proto/gen/objects.ts'
+import type { ServiceSpec, Task } from '../../../../proto/gen/objects.ts'
 import type { ReleaseReply } from '../../../../proto/gen/releases.ts'
 import { CreateRunRequest, type RunStatus } from '../../../../proto/gen/runs.ts'
 import { ProblemsRequest, type ProblemList } from '../../../../proto/gen/status.ts'
@@ -63,6 +64,18 @@ const scale = (replicas: number) => (spec: ServiceSpec) => ({
   mode: { mode: { $case: 'replicated' as const, value: { replicas } } },
 })
 const force = (spec: ServiceSpec) => ({ ...spec, task: { ...spec.task!, forceUpdate: spec.task!.forceUpdate + 1 } })
+
+const withHostPorts = ({ endpoint, ...spec }: ServiceSpec) => ({
+  ...spec,
+  endpoint: endpoint && { ...endpoint, ports: endpoint.ports.map((port) => ({ ...port, mode: PublishMode.HOST })) },
+})
+
+/** The service then needs no port, but all replicas except one keep theirs for an hour. */
+const dropPortsSlowly = (spec: ServiceSpec) => ({
+  ...spec,
+  endpoint: undefined,
+  update: UpdateConfig.create({ parallelism: 1, delayNs: 3_600e9 }),
+})
 
 /** A version that fits all grants, and crashes. The cluster then returns to the version before, or pauses. */
 const toFailing = (failureAction: FailureAction) => (spec: ServiceSpec) => ({
@@ -152,6 +165,30 @@ test('an update that fails on purpose does not bring a revoked directory back', 
   await scene.run(60_000)
   assert.equal(containerIn(scene.service('shop_web')?.spec?.task)?.mounts.length, 1, 'it has rolled back')
   assert.deepEqual([starts.forbidden, scene.running('shop_web')], [[], []])
+})
+
+test('an old task cannot keep a revoked host port, although its service has dropped that port', async () => {
+  const team = await startShop({ port: 8080, replicas: 2 })
+  const { scene } = team
+  for (const change of [withHostPorts, dropPortsSlowly]) {
+    await team.as('mallory', () => scene.update('shop_web', change))
+    await scene.run(60_000)
+  }
+  await revoke(scene, 'Ports')
+  await scene.run(SETTLE_MS)
+  assertNothingExceeds(scene)
+  assert.equal(scene.running('shop_web').length, 2)
+})
+
+test('a paused update does not start an old task that has a revoked port', async () => {
+  const team = await startShop({ port: 8080, replicas: 2 })
+  const { scene } = team
+  await revoke(scene, 'Ports')
+  await scene.run(SETTLE_MS)
+  const starts = watchStarts(scene)
+  await team.as('mallory', () => scene.update('shop_web', toFailing(FailureAction.PAUSE)))
+  await scene.run(60_000)
+  assert.deepEqual(starts.forbidden, [])
 })
 
 test('the tasks of a service that fits are replaced when they reach too much', async () => {
