@@ -98,3 +98,44 @@ test('status names the address that has too many connections to the proxy', asyn
     60_000,
   )
 })
+
+const requestPort = (port: number): Promise<string> =>
+  cluster.curl(`http://${cluster.host('m1').address}:${port}/`, '--fail', '--max-time', '2')
+
+async function assertRevocationCloses(port: number): Promise<void> {
+  await run(`essaim stack revoke --yes shop --port ${port}`)
+  await eventually('a closed port', () => assert.rejects(requestPort(port)).then(() => true))
+}
+
+const CREATE = 'docker service create -d --no-resolve-image --update-order start-first'
+const UPDATE = 'docker service update -d --no-resolve-image'
+const NOWHERE = '--constraint-add node.labels.missing==true'
+
+test('an update that never ends does not keep a revoked host port open', async () => {
+  await run('essaim stack grant shop --port 9001')
+  await users.run(
+    'mallory',
+    `${CREATE} --name shop_host --network shared --publish mode=host,published=9001,target=80 demo:1`,
+  )
+  await eventually('the granted port', () => requestPort(9001))
+  await users.run('mallory', `${UPDATE} --publish-rm mode=host,target=80 ${NOWHERE} shop_host`)
+  await requestPort(9001)
+  await assertRevocationCloses(9001)
+})
+
+test('a full network does not keep a revoked port of the routing mesh open', async () => {
+  await run(`docker network create -d overlay --subnet 10.99.0.0/29 tiny
+    essaim stack grant shop --network tiny --port 9002 --port 9003`)
+  await users.run(
+    'mallory',
+    `for i in 1 2 3 4 5; do ${CREATE} --name shop_filler$i --replicas 0 --network tiny demo:1; done
+    ${CREATE} --name shop_mesh --network shared --publish 9002:80 demo:1`,
+  )
+  await eventually('the first port', () => requestPort(9002))
+  // The old task serves this port too, although its own spec lacks it.
+  await users.run('mallory', `${UPDATE} --publish-add 9003:80 ${NOWHERE} shop_mesh`)
+  await eventually('the second port', () => requestPort(9003))
+  await users.run('mallory', `${UPDATE} --publish-rm published=9003,target=80 --network-add tiny shop_mesh`)
+  await assertRevocationCloses(9003)
+  await run(`${CREATE} --name successor --publish 9003:80 demo:1`)
+})

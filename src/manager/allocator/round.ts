@@ -7,7 +7,7 @@ import type { Holding } from './allocations.ts'
 import type { Follower } from './follow.ts'
 import { allocateNetwork, isAllocated } from './networks.ts'
 import { allocateNode } from './nodes.ts'
-import { allocateService } from './services.ts'
+import { allocateService, withoutDroppedPorts } from './services.ts'
 import { SlotAllocator } from './slots.ts'
 import { allocateTask } from './tasks.ts'
 
@@ -57,6 +57,8 @@ export function writeServices(view: WriteView, ids: readonly string[], follower:
     const outcome = allocateService(service, view, follower.allocations, logins.has(id))
     if (outcome.kind === 'failed') {
       follower.failService(id, outcome.reason)
+      const endpoint = withoutDroppedPorts(service)
+      if (endpoint !== undefined) view.update('service', { ...service, endpoint })
       continue
     }
     follower.serviceErrors.delete(id)

@@ -61,6 +61,25 @@ export function allocateService(
     : { kind: 'allocated', endpoint }
 }
 
+/**
+ * Returns the service's present endpoint without the ports that its spec no longer has, or undefined if it has none of
+ * these. Closing a port must not depend on a free address: a deployer could fill a network to keep a revoked port.
+ */
+export function withoutDroppedPorts({ spec, endpoint }: Service): Endpoint | undefined {
+  const isRequested = (port: PortConfig): boolean => (spec?.endpoint?.ports ?? []).some((each) => asksFor(each, port))
+  if (endpoint === undefined || endpoint.ports.every(isRequested)) return undefined
+  // The endpoint's spec loses them too. Otherwise it would count as allocated after a rollback.
+  const reduced = endpoint.spec && { ...endpoint.spec, ports: endpoint.spec.ports.filter(isRequested) }
+  return { ...endpoint, spec: reduced, ports: endpoint.ports.filter(isRequested) }
+}
+
+function asksFor(request: PortConfig, port: PortConfig): boolean {
+  if (request.protocol !== port.protocol || request.mode !== port.mode) return false
+  if ((request.hostAddress ?? '') !== (port.hostAddress ?? '')) return false
+  const isChosen = request.publishedPort === 0
+  return isChosen ? request.targetPort === port.targetPort : request.publishedPort === port.publishedPort
+}
+
 /** Returns true if the endpoint matches the spec, so that tasks can be allocated. */
 export function isServiceAllocated(service: Service, view: ReadView): boolean {
   const { spec, endpoint } = service

@@ -363,6 +363,34 @@ test('a chosen port differs from the fixed ports of the same service', async () 
   await cluster.stop()
 })
 
+test('a service that gets no address still gives back the ports that it has dropped', async () => {
+  const cluster = await started()
+  await network(cluster, 'small', { ipam: { configs: [{ subnet: '10.99.0.0/29' }] } })
+  for (const name of ['a', 'b', 'c', 'd', 'e']) await service(cluster, name, onNetworks('small'))
+  const publishing = (...numbers: number[]) => ({
+    endpoint: { ports: numbers.map((publishedPort) => ({ targetPort: publishedPort || 80, publishedPort })) },
+  })
+  const readWeb = () => cluster.control.getService({ reference: 'web' }, call)
+  const updateWeb = async (changes: Parameters<typeof serviceSpec>[1]): Promise<readonly number[] | undefined> => {
+    const version = (await readWeb()).meta?.version ?? 0
+    const spec = serviceSpec('web', changes)
+    await cluster.control.updateService(
+      { reference: 'web', version, spec, rollback: false, registryAuthFrom: '' },
+      call,
+    )
+    await cluster.settle()
+    return (await readWeb()).endpoint?.ports.map((port) => port.publishedPort)
+  }
+  await service(cluster, 'web', publishing(9_001, 9_002, 0))
+
+  assert.deepEqual(await updateWeb({ ...onNetworks('small'), ...publishing(0, 9_002) }), [9_002, 30_000])
+  assert.equal((await task(cluster, await readWeb())).status?.error, 'no free address in network small')
+  const other = await service(cluster, 'other', publishing(9_001))
+  assert.equal(other.endpoint?.ports[0]?.publishedPort, 9_001)
+  assert.deepEqual(await updateWeb(publishing(9_002, 9_003, 0)), [9_002, 9_003, 30_000])
+  await cluster.stop()
+})
+
 test('dnsrr has no virtual IP, and leaving a network frees its virtual IP', async () => {
   const cluster = await started()
   await network(cluster, 'a')
