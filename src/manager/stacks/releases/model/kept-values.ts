@@ -89,8 +89,8 @@ function joinLines(parts: readonly VariableFile[]): readonly VariableLine[] {
 }
 
 /**
- * Adds the lines of the variables that `joined` lacks. Each stays ahead of the lines that follow it in its part, because
- * a reference sees only the lines above it.
+ * Adds the lines of the variables that `joined` lacks. Each stays ahead of the lines that follow it in its part,
+ * because a reference sees only the lines above it.
  */
 function withMissingLines(joined: readonly VariableLine[], part: readonly VariableLine[]): readonly VariableLine[] {
   const unmatched = Map.groupBy(joined, ({ Name }) => Name)
