@@ -7,7 +7,7 @@ import { hasData, LAYER_PATH, WORKER, type Project, type Server, type Step } fro
 import type { StopStep, WorkerExit } from './generate.ts'
 import type { Internet } from './internet.ts'
 import type { Mishap } from './mishaps.ts'
-import type { Side } from './sides.ts'
+import type { Ending, Side } from './sides.ts'
 
 /**
  * What a user sees of one service, such as `variable: 'hello-3'` or `'/srv/named/written-1': 'web'`. `restarted` and
@@ -76,7 +76,7 @@ export class Deployment {
         return this.#stopAndStart(step)
       case 'clean exit':
         await this.#run(step.server, '(sleep 0.2; kill 1) >/dev/null 2>&1 &')
-        return this.#recover([step.server])
+        return this.#recover([step.server], 'complete')
       case 'worker exit':
         return this.#endAndStartWorker(step)
       case 'failed checks':
@@ -136,8 +136,8 @@ export class Deployment {
     else await this.#side.command(this.#project, this.#checkout.directory, end, 'project')
   }
 
-  async #recover(servers: readonly string[]): Promise<void> {
-    await this.#side.recover(this.#project, this.#checkout.directory, servers)
+  async #recover(servers: readonly string[], ending: Ending = 'failed'): Promise<void> {
+    await this.#side.recover(this.#project, servers, ending)
     for (const name of servers)
       await this.#waitFor(name, async () => (await this.#run(name, 'cat /dev/shm/start')) !== this.#starts.get(name))
   }

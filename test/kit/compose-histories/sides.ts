@@ -14,6 +14,9 @@ import { BROKEN_SERVICE, type KillMoment } from './mishaps.ts'
 
 type Verb = StopStep['kind'] | 'start'
 
+/** How a container has ended, as the state of its task. */
+export type Ending = 'complete' | 'failed'
+
 export interface Side {
   readonly name: 'compose' | 'essaim'
   /** The user's home directory. */
@@ -32,7 +35,7 @@ export interface Side {
   /** Runs a command on the whole project, or on the container of its first server. */
   command(project: Project, directory: string, verb: Verb, target: StopStep['target']): Promise<void>
   /** Does what the user has to do to get servers back that have stopped unexpectedly. */
-  recover(project: Project, directory: string, servers: readonly string[]): Promise<void>
+  recover(project: Project, servers: readonly string[], ending: Ending): Promise<void>
   /** Waits until a service has exited with 0. */
   waitForExit(project: Project, service: string): Promise<void>
   /** Cuts the power of all machines, and starts them again. */
@@ -116,7 +119,7 @@ export class ComposeSide implements Side {
   }
 
   /** Without `restart`, a container stays stopped. `compose start` would also run the migration. */
-  async recover(project: Project, _directory: string, servers: readonly string[]): Promise<void> {
+  async recover(project: Project, servers: readonly string[]): Promise<void> {
     for (const { name, restart, containerName } of project.servers) {
       if ((restart ?? 'no') !== 'no' || !servers.includes(name)) continue
       const container = containerName ?? `${project.name}-${name}-1`
@@ -239,12 +242,14 @@ export class EssaimSide implements Side {
     return this.#waitUntilIdle(`${name}_${service}`)
   }
 
-  /** Only `restart: "no"` keeps a server down. */
-  async recover(project: Project, _directory: string, servers: readonly string[]): Promise<void> {
+  /** `restart: "no"` keeps a server down. So does an exit with 0, if it has neither a policy nor a published port. */
+  async recover(project: Project, servers: readonly string[], ending: Ending): Promise<void> {
     for (const { name, restart } of project.servers) {
-      if (restart !== 'no' || !servers.includes(name)) continue
+      const hasPort = name === project.servers[0].name
+      const staysDown = restart === 'no' || (ending === 'complete' && restart === undefined && !hasPort)
+      if (!staysDown || !servers.includes(name)) continue
       const service = `${project.name}_${name}`
-      await this.#waitUntilIdle(service, 'failed')
+      await this.#waitUntilIdle(service, ending)
       await this.#manager.docker('start', `${service}.1`)
     }
   }
@@ -272,7 +277,7 @@ export class EssaimSide implements Side {
     }
   }
 
-  async #waitUntilIdle(service: string, end = 'complete'): Promise<void> {
+  async #waitUntilIdle(service: string, end: Ending = 'complete'): Promise<void> {
     const filters = encodeURIComponent(JSON.stringify({ service: [service] }))
     await eventually(`the end of ${service}`, async () => {
       const tasks = (await this.#manager.api('GET', `/tasks?filters=${filters}`)).body as readonly TaskObject[]
