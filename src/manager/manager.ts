@@ -7,6 +7,7 @@ import { NodeRole, NodeState, type Cluster, type Node, type NodeStatus } from '.
 import { VolumesService } from '../../proto/gen/volumes.ts'
 import type { Clock } from '../shared/base/clock.ts'
 import { messageOf } from '../shared/base/errors.ts'
+import { Faults } from '../shared/base/faults.ts'
 import type { Startable } from '../shared/base/lifecycle.ts'
 import type { Logger } from '../shared/base/logger.ts'
 import type { Random } from '../shared/base/random.ts'
@@ -106,6 +107,8 @@ export interface ManagerOptions {
 }
 
 export interface Manager extends Startable {
+  /** The bugs that this manager has contained. */
+  readonly faults: Faults
   readonly store: Store
   readonly raft: RaftNode
   readonly dispatcher: Dispatcher
@@ -131,6 +134,7 @@ export function createManager(components: ManagerComponents, options: ManagerOpt
 }
 
 class ComposedManager implements Manager {
+  readonly faults: Faults
   readonly store: Store
   readonly raft: RaftNode
   readonly dispatcher: Dispatcher
@@ -159,6 +163,7 @@ class ComposedManager implements Manager {
     this.#options = options
     this.#mustDemoteOthers = options.demoteOthers === true
     const { clock, random, logger, credentials } = components
+    this.faults = new Faults({ clock, logger })
     // Store and Raft depend on each other. Neither is used before both exist.
     const store = createStore({ clock, proposer: { propose: (data, signal) => this.raft.propose(data, signal) } })
     this.store = store

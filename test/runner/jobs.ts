@@ -139,6 +139,7 @@ function runNodeTest(file: string, onReport: (report: TestReport) => void, optio
   const testLimitMs = LONG_DIRECTORIES.test(file) ? LONG_TEST_LIMIT_MS : TEST_LIMIT_MS
   const flags = [
     `--import=${join(ROOT, 'test/kit/compile-cache.ts')}`,
+    `--import=${join(ROOT, 'test/kit/expected-faults.ts')}`,
     '--test',
     `--test-timeout=${testLimitMs}`,
     '--test-reporter=./test/runner/reporter.ts',

@@ -65,6 +65,7 @@ const volumePlant = VOLUME_PLANTS[values.plant ?? '']
 const replicationPlant = REPLICATION_PLANTS[values.plant ?? '']
 const oldBug = OLD_BUGS[values.plant ?? ''] ?? volumePlant ?? replicationPlant
 if (oldBug) importEdited(oldBug)
+await import('../kit/expected-faults.ts')
 const { CLUSTER_PLANTS, plantNamed } = await import('./plants.ts')
 const { encryptRecords } = await import('./plain-records.ts')
 const PARTS: Readonly<Record<string, (seed: number, minutes: number, plant?: Plant) => Promise<RunResult>>> = {

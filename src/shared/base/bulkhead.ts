@@ -1,0 +1,103 @@
+/**
+ * Confines an error to the object whose work has thrown it. The object becomes a fault in `essaim status`, and its work
+ * is retried with backoff. See docs/design/faults.md.
+ *
+ * The caller must:
+ * - leave the object as it was when its work fails. Skipping an object must never delete it
+ * - call `forget` when the object is removed, unless the retry finds that out and succeeds
+ * - call `clear` when the part stops
+ */
+import type { Clock, Timer } from './clock.ts'
+import type { FaultObject, Faults } from './faults.ts'
+
+/** The backoff doubles from the first value to the second. */
+const FIRST_BACKOFF_MS = 1_000
+const LONGEST_BACKOFF_MS = 30_000
+
+export interface BulkheadOptions {
+  /** See `FaultSite.part`. */
+  readonly part: string
+  /** Repeats the work on a failed object, or requests that. Until the object is forgotten, it is called repeatedly. */
+  retry(object: FaultObject): void
+}
+
+interface Failed {
+  readonly object: FaultObject
+  backoffMs: number
+  timer?: Timer
+}
+
+export class Bulkhead {
+  readonly #clock: Clock
+  readonly #faults: Faults
+  readonly #options: BulkheadOptions
+  /** By the id of the object. */
+  readonly #failed = new Map<string, Failed>()
+
+  constructor({ clock, faults }: { readonly clock: Clock; readonly faults: Faults }, options: BulkheadOptions) {
+    this.#clock = clock
+    this.#faults = faults
+    this.#options = options
+  }
+
+  /**
+   * Runs synchronous work that needs no disk or network, so that each of its errors is a bug.
+   *
+   * @returns false if the work has thrown
+   */
+  attempt(object: FaultObject, work: () => void): boolean {
+    try {
+      work()
+    } catch (error) {
+      this.fail(object, error)
+      return false
+    }
+    this.forget(object.id)
+    return true
+  }
+
+  /** Records that the work on the object has failed because of a bug, and schedules its retry. */
+  fail(object: FaultObject, error: unknown): void {
+    this.#faults.record({ part: this.#options.part, object }, error)
+    if (this.#failed.has(object.id)) return
+    const failed = { object, backoffMs: FIRST_BACKOFF_MS }
+    this.#failed.set(object.id, failed)
+    this.#schedule(failed)
+  }
+
+  /** Ends the fault of an object whose work has succeeded, or that was removed. */
+  forget(id: string): void {
+    const failed = this.#failed.get(id)
+    if (failed === undefined) return
+    failed.timer?.clear()
+    this.#failed.delete(id)
+    this.#faults.clear({ part: this.#options.part, object: failed.object })
+  }
+
+  hasFailed(id: string): boolean {
+    return this.#failed.has(id)
+  }
+
+  /** Returns the objects whose last attempt has failed. */
+  listFailed(): readonly FaultObject[] {
+    return [...this.#failed.values()].map(({ object }) => object)
+  }
+
+  /** Forgets all objects. */
+  clear(): void {
+    for (const id of this.#failed.keys()) this.forget(id)
+  }
+
+  #schedule(failed: Failed): void {
+    failed.timer = this.#clock.after(failed.backoffMs, () => {
+      // Scheduled before the retry, so that an attempt without a result does not end the retries.
+      failed.backoffMs = Math.min(failed.backoffMs * 2, LONGEST_BACKOFF_MS)
+      this.#schedule(failed)
+      try {
+        this.#options.retry(failed.object)
+      } catch (error) {
+        this.fail(failed.object, error)
+      }
+    })
+  }
+}

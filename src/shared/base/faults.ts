@@ -1,0 +1,139 @@
+/**
+ * The bugs that this process has met and survived. `essaim status` and the metrics read them from here.
+ *
+ * Most code records its faults through a `Bulkhead` (bulkhead.ts), which also retries the work. See
+ * docs/design/faults.md.
+ */
+import { AssertionError } from 'node:assert'
+import { channel } from 'node:diagnostics_channel'
+import type { Clock } from './clock.ts'
+import { isSystemError, messageOf } from './errors.ts'
+import type { Logger } from './logger.ts'
+
+/** The object whose work has failed. `essaim status` looks up its name. */
+export interface FaultObject {
+  readonly type: 'service' | 'task' | 'network' | 'volume' | 'route' | 'node' | 'stack'
+  readonly id: string
+}
+
+/** Where a fault has happened. */
+export interface FaultSite {
+  /** A constant name that continues "in the", such as `scheduler`. It is also a label of the metric. */
+  readonly part: string
+  /** Undefined if the part has failed as a whole. */
+  readonly object?: FaultObject | undefined
+}
+
+export interface Fault extends FaultSite {
+  /** One line, such as `TypeError: Cannot read properties of undefined (reading 'id')`. */
+  readonly error: string
+  /** How long the fault has lasted. */
+  readonly forMs: number
+}
+
+/** Receives each recorded fault as `{ site, error }`, for code in this process that wants to observe them. */
+export const FAULT_CHANNEL = 'essaim:fault'
+
+/** The log message that carries the stack trace of a fault. */
+export const FAULT_MESSAGE = 'internal fault; this is a bug in Essaim'
+
+/** How long `note` lists a fault. It exceeds the default delay of alerts, so that an operator hears of it. */
+const NOTED_FOR_MS = 10 * 60_000
+
+/** Limit of remembered stack traces. Beyond it, the oldest may be logged a second time. */
+const MAX_LOGGED_TRACES = 1_000
+
+const MAX_ERROR_LENGTH = 200
+
+/**
+ * Returns true for the errors that only wrong code causes: failed assertions, and the errors of the language. Refusals,
+ * lost leadership, timeouts and failed system calls are not bugs.
+ */
+export function isBug(error: unknown): boolean {
+  if (error instanceof AssertionError) return true
+  const isOfLanguage = error instanceof TypeError || error instanceof RangeError || error instanceof ReferenceError
+  // `fetch` reports a failed connection as a TypeError with a cause.
+  return isOfLanguage && error.cause === undefined && !isSystemError(error)
+}
+
+interface Entry {
+  readonly site: FaultSite
+  readonly error: string
+  readonly sinceMs: number
+  readonly untilMs: number
+}
+
+export class Faults {
+  readonly #clock: Clock
+  readonly #logger: Logger
+  /** One entry for each part and object, which limits the size. */
+  readonly #entries = new Map<string, Entry>()
+  readonly #counts = new Map<string, number>()
+  readonly #loggedTraces = new Set<string>()
+
+  constructor({ clock, logger }: { readonly clock: Clock; readonly logger: Logger }) {
+    this.#clock = clock
+    this.#logger = logger
+  }
+
+  /** Records a fault that lasts until `clear` is called with the same site. */
+  record(site: FaultSite, error: unknown): void {
+    this.#add(site, error, Infinity)
+  }
+
+  /** Records a fault of work that nobody repeats. It is listed for ten minutes. */
+  note(site: FaultSite, error: unknown): void {
+    this.#add(site, error, this.#clock.monotonicMs() + NOTED_FOR_MS)
+  }
+
+  /** Ends the fault of this site, if it has one. */
+  clear(site: FaultSite): void {
+    if (this.#entries.size > 0) this.#entries.delete(toKey(site))
+  }
+
+  /** Returns the current faults, oldest first. */
+  list(): readonly Fault[] {
+    const nowMs = this.#clock.monotonicMs()
+    for (const [key, { untilMs }] of this.#entries) if (untilMs <= nowMs) this.#entries.delete(key)
+    return [...this.#entries.values()].map(({ site, error, sinceMs }) => ({ ...site, error, forMs: nowMs - sinceMs }))
+  }
+
+  /** Returns how often each part has failed since the process started. Each failed retry counts. */
+  counts(): ReadonlyMap<string, number> {
+    return this.#counts
+  }
+
+  #add(site: FaultSite, error: unknown, untilMs: number): void {
+    const key = toKey(site)
+    const sinceMs = this.#entries.get(key)?.sinceMs ?? this.#clock.monotonicMs()
+    this.#entries.set(key, { site, error: formatError(error), sinceMs, untilMs })
+    this.#counts.set(site.part, (this.#counts.get(site.part) ?? 0) + 1)
+    this.#logOnce(site, error)
+    channel(FAULT_CHANNEL).publish({ site, error })
+  }
+
+  /** One bug may hit thousands of objects, each of them every 30 s. Only the first time is logged. */
+  #logOnce(site: FaultSite, error: unknown): void {
+    const frames = listFrames(error)
+    const trace = `${site.part}\n${frames[0] ?? formatError(error)}`
+    if (this.#loggedTraces.has(trace)) return
+    const [oldest] = this.#loggedTraces
+    if (oldest !== undefined && this.#loggedTraces.size >= MAX_LOGGED_TRACES) this.#loggedTraces.delete(oldest)
+    this.#loggedTraces.add(trace)
+    this.#logger.error({ ...site, reason: formatError(error), stack: frames.join('\n') }, FAULT_MESSAGE)
+  }
+}
+
+const toKey = ({ part, object }: FaultSite): string => `${part}/${object?.type ?? ''}/${object?.id ?? ''}`
+
+/** Keeps only the first line. The other lines of a failed assertion show the compared values, which may be secret. */
+function formatError(error: unknown): string {
+  const name = error instanceof Error ? error.name : 'Error'
+  const [line = ''] = messageOf(error).split('\n', 1)
+  return `${name}: ${line}`.slice(0, MAX_ERROR_LENGTH)
+}
+
+function listFrames(error: unknown): readonly string[] {
+  const stack = error instanceof Error ? (error.stack ?? '') : ''
+  return stack.split('\n').flatMap((line) => (line.startsWith('    at ') ? line.trim() : []))
+}
