@@ -1,16 +1,19 @@
 /**
- * Part of `npm run lint`: rejects words for which the field has a standard term, and comments that are wider than the
- * code. It reads prose, identifiers and file names alike, so it lists only words that are never right.
+ * Part of `npm run lint`: rejects words for which the field has a standard term, comments that are wider than the
+ * code, and comments among the shell commands of the docs. It reads prose, identifiers and file names alike, so it
+ * lists only words that are never right.
  */
 import { globSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 
 const ROOT = join(import.meta.dirname, '..')
-const CHECKED = ['*.md', '{src,dashboard,test,scripts,deploy,docs,proto}/**/*.{ts,tsx,js,proto,sh,md}']
+const CHECKED = ['*.md', '.github/**/*.md', '{src,dashboard,test,scripts,deploy,docs,proto}/**/*.{ts,tsx,js,proto,sh,md}']
 const EXCLUDED = ['proto/gen/**', 'test/fixtures/**', 'scripts/check-wording.ts', 'test/unit/source/wording.test.ts']
 
 /** Prettier's `printWidth`. Prettier does not wrap comments. */
 const MAX_COLUMNS = 120
+
+const SHELL_LANGUAGES = ['', 'sh', 'bash', 'zsh', 'shell', 'console']
 
 const REPLACEMENTS: readonly (readonly [RegExp, string])[] = [
   [/\bfolders?\b/, 'directory'],
@@ -50,8 +53,29 @@ function isWideComment(line: string): boolean {
   return line.length > MAX_COLUMNS && /^\s*(\/\/|\/\*\*|\*) (?! {4}|eslint-)/.test(line) && !line.includes('://')
 }
 
+/**
+ * Returns the numbers of the lines that have a comment in a block of shell commands: one that is indented, or fenced
+ * with a shell's name or with none. An interactive zsh, the Mac's shell, takes such a comment for arguments.
+ */
+function findShellComments(markdown: string): ReadonlySet<number> {
+  const numbers = new Set<number>()
+  let language: string | undefined
+  for (const [index, line] of markdown.split('\n').entries()) {
+    const fence = /^\s*```(\w*)$/.exec(line)
+    if (fence) {
+      language = language === undefined ? fence[1] : undefined
+      continue
+    }
+    const isCommand = language === undefined ? line.startsWith('    ') : SHELL_LANGUAGES.includes(language)
+    const unquoted = line.replaceAll(/'[^']*'|"[^"]*"/g, 'word')
+    if (isCommand && /(^|\s)#/.test(unquoted)) numbers.add(index + 1)
+  }
+  return numbers
+}
+
 /** Returns one message for each problem, as `path:line: text`. Line 0 is the file's name. */
 export function checkWording(path: string, text: string): readonly string[] {
+  const shellComments = findShellComments(path.endsWith('.md') ? text : '')
   return [path, ...text.split('\n')].flatMap((line, number) => {
     const words = toWords(line)
     const problems = REPLACEMENTS.flatMap(([pattern, replacement]) => {
@@ -59,6 +83,7 @@ export function checkWording(path: string, text: string): readonly string[] {
       return found ? [`instead of "${found[0]}", write: ${replacement}`] : []
     })
     if (!path.endsWith('.md') && isWideComment(line)) problems.push(`wrap this comment at ${MAX_COLUMNS} columns`)
+    if (shellComments.has(number)) problems.push('zsh takes this comment for arguments: move it into the text')
     return problems.map((problem) => `${path}:${number}: ${problem}`)
   })
 }

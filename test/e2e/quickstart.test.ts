@@ -36,15 +36,26 @@ async function essaim(...args: readonly string[]): Promise<string> {
 /** Runs the tutorial's commands for a lost machine, and then those of the README. */
 async function assertReadmeWorks(): Promise<void> {
   const [, pointAtCluster = '', ...commands] = commandsOf(join(ROOT, 'README.md')).get('Try it') ?? []
-  const lostMachine = commandsOf(join(ROOT, 'docs/tutorial.md')).get('Lose a machine') ?? []
-  const lines = [pointAtCluster, ...lostMachine, ...commands.slice(0, commands.indexOf('npm test'))]
-  const script = [`cd ${ROOT}`, 'docker() { essaim "$@"; }', ...lines, 'rm -r /tmp/hello'].join('\n')
-  const { status, stdout, stderr } = await runCommand('bash', ['-ec', script], { timeoutMs: 240_000 })
-  assert.equal(status, 0, stdout + stderr)
-  assert.match(stdout, /visit 1 on node (\w+)$.*switched off.*visit 2 on node \1$.*visit 3 on node (?!\1)/ms)
+  const follow = async (lines: readonly string[]): Promise<string> => {
+    const script = [`cd ${ROOT}`, 'docker() { essaim "$@"; }', pointAtCluster, ...lines].join('\n')
+    const { status, stdout, stderr } = await runCommand('bash', ['-ec', script], { timeoutMs: 240_000 })
+    assert.equal(status, 0, stdout + stderr)
+    return stdout
+  }
   assert.match(
-    stdout,
-    /Release 2 of hello is complete.*^Hello, cluster$.*Release 3 of hello is complete.*^Hello, world$/ms,
+    await follow(commandsOf(join(ROOT, 'docs/tutorial.md')).get('Lose a machine') ?? []),
+    /visit 1 on node (\w+)$.*switched off.*visit 2 on node \1$.*visit 3 on node (?!\1)/ms,
+  )
+
+  const afterPowerCut = commands.indexOf('deploy/quickstart.sh stop worker2') + 1
+  await follow(commands.slice(0, afterPowerCut))
+  await eventually('five replicas on the other nodes', async () => {
+    const tasks = await essaim('service', 'ps', '--format', '{{.Node}} {{.DesiredState}} {{.CurrentState}}', 'web')
+    return tasks.includes('worker2 Shutdown') && tasks.match(/Running Running/g)?.length === 5
+  })
+  assert.match(
+    await follow([...commands.slice(afterPowerCut), 'rm -r /tmp/hello']),
+    /worker2 +Down.*Release 2 of hello is complete.*^Hello, cluster$.*Release 3 of hello is complete.*^Hello, world$/ms,
   )
 }
 

@@ -1,7 +1,7 @@
 /** The quick start of a user who has only Docker and git. The tests build on each other. */
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
-import { existsSync, readdirSync, rmSync, statSync } from 'node:fs'
+import { existsSync, readdirSync, readFileSync, rmSync, statSync } from 'node:fs'
 import { createServer } from 'node:http'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
@@ -113,16 +113,17 @@ test('with sudo, the quick start neither starts a second cluster nor claims to r
 
 test('the examples of the README work', async () => {
   const commands = commandsOf(join(ROOT, 'README.md')).get('Try it') ?? []
-  const output = await laptop.succeed(commands.slice(0, commands.indexOf('npm test')).join('\n'))
+  const output = await laptop.succeed(commands.join('\n'))
   assert.match(output, /exists already.*^Hello, cluster$.*^Hello, world$/ms)
 })
 
 test('the commands of the tutorial print what it says', async () => {
-  const listResponses = (text: string): readonly string[] => text.match(/Guests: .*|visit \d/g) ?? []
+  const listResponses = (text: string): readonly string[] => text.match(/Guests: [^`\n]*|visit \d/g) ?? []
   const [start = [], ...later] = commandsOf(join(ROOT, 'docs/tutorial.md')).values()
   const load = `essaim load --input ${await buildImage('postgres')}`
   const script = [...start, load, ...later.slice(0, -1).flat()].join('\n')
-  assert.deepEqual(listResponses(await laptop.succeed(script)), listResponses(script))
+  const promised = listResponses(readFileSync(join(ROOT, 'docs/tutorial.md'), 'utf8'))
+  assert.deepEqual(listResponses(await laptop.succeed(script)), promised)
 })
 
 test("containers use the name server of the laptop's Docker, and replicated volumes find a loop device", async () => {

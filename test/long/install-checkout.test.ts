@@ -11,9 +11,7 @@ import { commandsOf } from '../kit/page.ts'
 
 test('deploy/install.sh installs a cluster from a checkout, with one command for each machine', async () => {
   await using all = await DebianMachines.start('longinst', '192.0.2', 2)
-  const commands = (commandsOf(join(ROOT, 'docs/guides/install.md')).get('From a checkout') ?? []).map((command) =>
-    command.replace(/ +#.*/, ''),
-  )
+  const commands = commandsOf(join(ROOT, 'docs/guides/install.md')).get('From a checkout') ?? []
   const [begins = '', tokens = '', joins = '', uninstalls = '', purges = ''] = commands
   assert.equal(commands.length, 5)
   const [first, second] = all.machines as [DebianMachine, DebianMachine]

@@ -16,9 +16,7 @@ import { SystemdMachines, TIMEOUT_MS, type SystemdMachine } from '../kit/systemd
 import { changePackage, TestRelease } from '../kit/test-release.ts'
 
 const REPOSITORY = 'http://192.0.2.1:8000'
-const [INIT = '', ADD = ''] = (commandsOf(join(ROOT, 'README.md')).get('Install it') ?? []).filter((line) =>
-  line.includes('root@'),
-)
+const [INIT = '', ADD = ''] = commandsOf(join(ROOT, 'README.md')).get('Install it') ?? []
 const REQUESTS_PER_SECOND = 20
 const KEEPER = 'trap "echo stopped >>/data/log; exit" TERM; echo started >>/data/log; /busybox sleep 1d & wait'
 

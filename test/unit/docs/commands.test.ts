@@ -9,7 +9,7 @@ import { loadGroups } from '../../../src/cli/groups.ts'
 import { commandsOf } from '../../kit/page.ts'
 
 const SHELL_WORD = /(?:'[^']*'|"[^"]*"|\$\([^)]*\)|\S)+/g
-const END_OF_COMMAND = /^(?:[#|&<>]|2>)/
+const END_OF_COMMAND = /^(?:[|&<>]|2>)/
 const specs = await loadGroups([])
 
 function findFaults(line: string): readonly string[] {

@@ -18,3 +18,16 @@ test('the wording check rejects a wide comment, but not a wide line of Markdown'
   assert.deepEqual(checkWording('a.ts', line), ['a.ts:1: wrap this comment at 120 columns'])
   assert.deepEqual(checkWording('a.md', line), [])
 })
+
+test('the wording check rejects a comment in a block of shell commands', () => {
+  const advice = 'zsh takes this comment for arguments: move it into the text'
+  assert.deepEqual(checkWording('a.md', "Run:\n\n    echo 'a'  # prints 'a'"), [`a.md:3: ${advice}`])
+  assert.deepEqual(checkWording('a.md', '```sh\n# Lists files\nls\n```'), [`a.md:2: ${advice}`])
+  assert.deepEqual(checkWording('a.md', '```yaml\na: 1\n```\n\n    ls # files'), [`a.md:5: ${advice}`])
+})
+
+test('the wording check accepts headings, comments in other languages, and a # that starts no comment', () => {
+  const page = ['# Title', '```yaml', '    a: 1 # one', '```', "    git clone shop.git#main 'a # b'"].join('\n')
+  assert.deepEqual(checkWording('a.md', page), [])
+  assert.deepEqual(checkWording('a.sh', '    ls # files'), [])
+})
