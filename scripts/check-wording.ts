@@ -7,7 +7,11 @@ import { globSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 
 const ROOT = join(import.meta.dirname, '..')
-const CHECKED = ['*.md', '.github/**/*.md', '{src,dashboard,test,scripts,deploy,docs,proto}/**/*.{ts,tsx,js,proto,sh,md}']
+const CHECKED = [
+  '*.md',
+  '.github/**/*.md',
+  '{src,dashboard,test,scripts,deploy,docs,proto}/**/*.{ts,tsx,js,proto,sh,md}',
+]
 const EXCLUDED = ['proto/gen/**', 'test/fixtures/**', 'scripts/check-wording.ts', 'test/unit/source/wording.test.ts']
 
 /** Prettier's `printWidth`. Prettier does not wrap comments. */

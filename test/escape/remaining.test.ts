@@ -1,4 +1,4 @@
-/** Shows what attackers can still do, so that docs/reference/security.md is corrected when that changes. */
+/** Shows what attackers can still do, so that the pages on security are corrected when that changes. */
 import assert from 'node:assert/strict'
 import { chmodSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { dirname } from 'node:path'
