@@ -1,6 +1,7 @@
 /** Defines the interface of a part of the node daemon, and starts and stops the parts. */
 import type { ApiRoute } from '../api/route.ts'
 import type { Clock } from '../shared/base/clock.ts'
+import type { Faults } from '../shared/base/faults.ts'
 import type { Logger } from '../shared/base/logger.ts'
 import type { CreateWorkerFeature } from '../worker/index.ts'
 import type { VolumeExtension } from '../worker/volumes/index.ts'
@@ -12,6 +13,8 @@ export interface Basics {
   configuration: Configuration
   readonly clock: Clock
   readonly logger: Logger
+  /** The bugs that this process has contained. */
+  readonly faults: Faults
 }
 
 export interface DaemonStop {
