@@ -118,6 +118,10 @@ export class Machine extends TestHost {
     this.#time.shift(shiftMs)
   }
 
+  override get logFiles(): readonly string[] {
+    return [this.logFile, join(this.files, 'manager.log')]
+  }
+
   copyLogs(directory: string): void {
     mkdirSync(directory, { recursive: true })
     const logs = { essaimd: this.logFile, manager: join(this.files, 'manager.log') }

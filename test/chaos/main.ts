@@ -17,6 +17,7 @@ import { writeDemoRootfs } from '../../deploy/quickstart/demo-image.ts'
 import { messageOf } from '../../src/shared/base/errors.ts'
 import { runCommand, TestCluster } from '../kit/cluster.ts'
 import { buildEdited } from '../kit/edited-source.ts'
+import { assertNoFaults, readFaultLines } from '../kit/logged-faults.ts'
 import { OLD_BUGS } from '../kit/old-bugs.ts'
 import { watch } from './checks.ts'
 import { DRIVERS, type DriverName } from './data.ts'
@@ -126,6 +127,7 @@ async function main(): Promise<number> {
     await formCluster(world)
     const course = Promise.race([runRounds(world, plan), interrupted()]).finally(() => over.abort())
     const [rounds] = await Promise.all([course, watch(world, over.signal), keepCalling(world, over.signal)])
+    assertNoFaults(readFaultLines(world.machines.flatMap(({ logFiles }) => logFiles)))
     world.say(`passed: ${rounds} rounds, seed ${plan.seed}`)
     return 0
   } catch (error) {

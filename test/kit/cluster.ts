@@ -4,6 +4,7 @@
  *     await using cluster = await TestCluster.start({ name: 'e2a', hosts: ['m1', 'm2', 'w1'] })
  *
  * The end of the block removes everything, even if the test fails. The start removes what an earlier run has left.
+ * The end also throws if a daemon or a manager has logged a fault that the test does not expect.
  */
 import { execFile, spawn, type ChildProcess } from 'node:child_process'
 import { copyFileSync, existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
@@ -13,6 +14,7 @@ import { basename, join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { HostNetwork, removeLeftovers, type Host } from '../../deploy/hosts/index.ts'
 import { DEMO_IMAGE_CHANGES, writeDemoRootfs } from '../../deploy/quickstart/demo-image.ts'
+import { assertNoFaults, readFaultLines } from './logged-faults.ts'
 import { timedOut, Waiter } from './timeout.ts'
 import { createUncheckedProduct, HAS_CHECKS } from './unchecked-build.ts'
 
@@ -112,6 +114,11 @@ export class TestHost {
 
   get dataRoot(): string {
     return join(this.host.stateDir, 'data')
+  }
+
+  /** The logs of essaimd and of the manager. They may not exist yet. */
+  get logFiles(): readonly string[] {
+    return [this.logFile, join(this.dataRoot, 'manager.log')]
   }
 
   /** Starts essaimd, with further flags for this start, and waits until it responds. */
@@ -235,6 +242,7 @@ export class TestCluster implements AsyncDisposable {
   readonly network: HostNetwork
   readonly hosts: readonly TestHost[]
   readonly #directory: string
+  readonly #expectedFaults: RegExp[] = []
 
   private constructor(network: HostNetwork, hosts: readonly TestHost[], directory: string) {
     this.network = network
@@ -327,6 +335,11 @@ export class TestCluster implements AsyncDisposable {
     }
   }
 
+  /** Accepts the faults whose lines in a log match. Those of injected-errors.ts are always accepted. */
+  expectFault(pattern: RegExp): void {
+    this.#expectedFaults.push(pattern)
+  }
+
   /** Copies the hosts' logs to a directory with the cluster's name below ESSAIM_TEST_LOGS, for debugging. */
   #keepLogs(): void {
     const logs = process.env['ESSAIM_TEST_LOGS']
@@ -334,7 +347,7 @@ export class TestCluster implements AsyncDisposable {
     const target = join(logs, this.network.options.name)
     mkdirSync(target, { recursive: true })
     for (const host of this.hosts) {
-      for (const file of [host.logFile, join(host.dataRoot, 'manager.log')]) {
+      for (const file of host.logFiles) {
         if (existsSync(file)) copyFileSync(file, join(target, `${host.name}-${basename(file)}`))
       }
     }
@@ -343,8 +356,12 @@ export class TestCluster implements AsyncDisposable {
   async [Symbol.asyncDispose](): Promise<void> {
     this.#keepLogs()
     if (process.env['ESSAIM_COVERAGE'] !== undefined) await delay(COVERAGE_SAVED_MS)
-    await this.network.stop()
-    rmSync(`/run/${this.network.options.name}`, { recursive: true, force: true })
-    rmSync(this.#directory, { recursive: true, force: true })
+    try {
+      assertNoFaults(readFaultLines(this.hosts.flatMap(({ logFiles }) => logFiles)), this.#expectedFaults)
+    } finally {
+      await this.network.stop()
+      rmSync(`/run/${this.network.options.name}`, { recursive: true, force: true })
+      rmSync(this.#directory, { recursive: true, force: true })
+    }
   }
 }

@@ -5,6 +5,7 @@ import { chmodSync, cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, symlin
 import { request, type IncomingMessage, type RequestOptions } from 'node:http'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
+import { assertNoFaults, findFaultLines, readFaultLines } from './logged-faults.ts'
 import { removeMountsBelow } from './mounts.ts'
 import { endStrays, removeCgroups } from './strays.ts'
 
@@ -33,11 +34,12 @@ export class Machine {
     return daemon
   }
 
-  /** Removes everything, and continues after errors. */
+  /** Removes everything, and continues after errors. @throws if a daemon or its manager has logged a fault */
   async remove(): Promise<void> {
     for (const program of this.#programs) program.kill('SIGKILL')
     try {
       for (const daemon of this.#daemons) await daemon.destroy()
+      assertNoFaults(this.#daemons.flatMap((daemon) => daemon.listFaultLines()))
     } finally {
       endStrays(this.directory)
       await removeCgroups(this.name)
@@ -94,6 +96,8 @@ export class Daemon {
   readonly #flags: readonly string[]
   #process: ChildProcess | undefined
   #stderr = ''
+  /** From the processes before the current one. */
+  readonly #earlierFaultLines: string[] = []
 
   constructor(machine: Machine, root: string, flags: readonly string[]) {
     this.#machine = machine
@@ -104,6 +108,11 @@ export class Daemon {
 
   get stderr(): string {
     return this.#stderr
+  }
+
+  listFaultLines(): readonly string[] {
+    const ofManager = readFaultLines([join(this.directory, 'data/manager.log')])
+    return [...this.#earlierFaultLines, ...findFaultLines(this.#stderr), ...ofManager]
   }
 
   get pid(): number {
@@ -146,6 +155,7 @@ export class Daemon {
       ],
       { stdio, env: { ...process.env, NODE_COMPILE_CACHE: join(dist, 'compile-cache'), ...env } },
     )
+    this.#earlierFaultLines.push(...findFaultLines(this.#stderr))
     this.#stderr = ''
     child.stderr?.on('data', (chunk: Buffer) => (this.#stderr += chunk.toString()))
     this.#process = child
