@@ -5376,6 +5376,7 @@ components:
         - not-contained
         - port-blocked
         - port-exposed
+        - port-taken
         - exceeds-grants
         - unreviewed-grant
         - route-conflict

@@ -1,14 +1,25 @@
-/** Finds the services that publish a port. */
-import type { PortConfig, Service } from '../../proto/gen/objects.ts'
+/**
+ * Finds the services that publish a port, and says when two of them conflict.
+ *
+ * A spec only asks for a port. A service has the port once the allocator has written it into the service's endpoint.
+ */
+import { PublishMode, type PortConfig, type Service } from '../../proto/gen/objects.ts'
 import type { ReadView, StoreIndex } from './store/contract.ts'
 
 type Port = Pick<PortConfig, 'protocol' | 'publishedPort'>
 
-const toKey = ({ protocol, publishedPort }: Port): string => `${protocol}/${publishedPort}`
+export const toPortKey = ({ protocol, publishedPort }: Port): string => `${protocol}/${publishedPort}`
+
+/** A transaction asks for the keys of its changed services at every lookup, and a service may have thousands. */
+const keysByService = new WeakMap<Service, readonly string[]>()
 
 const SERVICES_BY_PORT: StoreIndex<'service'> = {
   kind: 'service',
-  keysOf: (service) => publishedBy(service).map(toKey),
+  keysOf(service) {
+    const keys = keysByService.get(service) ?? publishedBy(service).map(toPortKey)
+    keysByService.set(service, keys)
+    return keys
+  },
 }
 
 /** Returns the fixed ports of the service's spec, and its allocated ports. */
@@ -16,7 +27,38 @@ export function publishedBy({ spec, endpoint }: Service): readonly PortConfig[] 
   return [...(spec?.endpoint?.ports ?? []), ...(endpoint?.ports ?? [])].filter((port) => port.publishedPort !== 0)
 }
 
-/** Returns the services that publish the port, in any mode. */
+/** Returns the services that have the port or ask for it, in any mode. */
 export function listPublishers(view: ReadView, port: Port): readonly Service[] {
-  return view.byKey(SERVICES_BY_PORT, toKey(port))
+  return view.byKey(SERVICES_BY_PORT, toPortKey(port))
+}
+
+/**
+ * Returns whether two services may both publish a port in these modes. They may in host mode, because the scheduler
+ * places their tasks on different nodes.
+ */
+export const canShare = (left: PublishMode, right: PublishMode): boolean =>
+  left === PublishMode.HOST && right === PublishMode.HOST
+
+const modesByService = new WeakMap<Service, ReadonlyMap<string, PublishMode>>()
+
+/** Returns the mode in which the allocator has given the port to the service, or undefined if it has not. */
+export function findAllocatedMode(service: Service, port: Port): PublishMode | undefined {
+  const modes =
+    modesByService.get(service) ?? new Map(service.endpoint?.ports.map((each) => [toPortKey(each), each.mode]))
+  modesByService.set(service, modes)
+  return modes.get(toPortKey(port))
+}
+
+/** Returns the other services that have the port, and cannot share it with the service `serviceId`. */
+export function listRivals(view: ReadView, serviceId: string, port: PortConfig): readonly Service[] {
+  return listPublishers(view, port).filter((other) => {
+    const mode = other.id === serviceId ? undefined : findAllocatedMode(other, port)
+    return mode !== undefined && !canShare(mode, port.mode)
+  })
+}
+
+/** Returns the fixed ports that the allocator has not given to the service, because others have them. */
+export function listAwaitedPorts(service: Service): readonly PortConfig[] {
+  const requested = service.endpoint?.spec?.ports ?? []
+  return requested.filter((port) => port.publishedPort !== 0 && findAllocatedMode(service, port) === undefined)
 }

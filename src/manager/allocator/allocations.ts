@@ -1,11 +1,11 @@
 /**
- * The allocator's in-memory record of used addresses, ports and numbers. Every new leader rebuilds it from the store.
+ * The allocator's in-memory record of used addresses and numbers. Every new leader rebuilds it from the store.
  *
  * Pure. Addresses belong to an owner (`task:…`, `service:…`, `node:…`). An owner's addresses are always replaced
  * together, so that the record follows the store object by object. A slot's address has several owners: its service and
  * its tasks. It becomes free with the last of them.
  */
-import type { Network, NetworkAttachment, PortConfig } from '../../../proto/gen/objects.ts'
+import type { Network, NetworkAttachment } from '../../../proto/gen/objects.ts'
 import {
   AddressSpace,
   addressPart,
@@ -59,8 +59,6 @@ export class Allocations {
   readonly #heldIn = new Map<string, number>()
   /** Subnets (CIDR) of removed networks on which tasks still have addresses, because they have not stopped yet. */
   readonly #lingering = new Map<string, Set<string>>()
-  /** `protocol/port` → service id. */
-  readonly #ports = new Map<string, string>()
   #nextPort = FIRST_DYNAMIC_PORT
 
   constructor(external: ExternalAddresses) {
@@ -193,18 +191,12 @@ export class Allocations {
 
   // Ports.
 
-  /** Replaces the ingress ports of a service. */
-  holdPorts(serviceId: string, previous: readonly PortConfig[], ports: readonly PortConfig[]): void {
-    for (const port of previous) if (this.#ports.get(portKey(port)) === serviceId) this.#ports.delete(portKey(port))
-    for (const port of ports) this.#ports.set(portKey(port), serviceId)
-  }
-
   /** Returns a free port, or undefined if all are in use. The search continues after the last chosen port. */
-  choosePort(protocol: number): number | undefined {
+  choosePort(isFree: (port: number) => boolean): number | undefined {
     const count = LAST_DYNAMIC_PORT - FIRST_DYNAMIC_PORT + 1
     for (let tried = 0; tried < count; tried += 1) {
       const port = FIRST_DYNAMIC_PORT + ((this.#nextPort - FIRST_DYNAMIC_PORT + tried) % count)
-      if (this.#ports.has(`${protocol}/${port}`)) continue
+      if (!isFree(port)) continue
       this.#nextPort = port === LAST_DYNAMIC_PORT ? FIRST_DYNAMIC_PORT : port + 1
       return port
     }
@@ -213,10 +205,6 @@ export class Allocations {
 }
 
 export const nameOf = ({ id, spec }: Network): string => spec?.annotations?.name ?? id
-
-function portKey(port: PortConfig): string {
-  return `${port.protocol}/${port.publishedPort}`
-}
 
 const holdingKey = ({ networkId, address }: Holding): string => `${networkId} ${address}`
 

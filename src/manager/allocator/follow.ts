@@ -1,16 +1,9 @@
 /** Updates the allocator's record from the store, and tracks which objects still need an allocation. */
 import { isDeepStrictEqual } from 'node:util'
-import {
-  PublishMode,
-  TaskState,
-  type Endpoint,
-  type Network,
-  type Node,
-  type Service,
-  type Task,
-} from '../../../proto/gen/objects.ts'
+import { TaskState, type Network, type Node, type Service, type Task } from '../../../proto/gen/objects.ts'
 import { loginHostsOf } from '../http-services.ts'
 import { listKeptAddresses } from '../identity/index.ts'
+import { listAwaitedPorts } from '../published-ports.ts'
 import type { Change, ReadView } from '../store/contract.ts'
 import { Allocations, holdingsOf, type AllocationOwner } from './allocations.ts'
 import { Ordinals } from './nodes.ts'
@@ -40,6 +33,8 @@ export class Follower {
   readonly #nodeIds = new Set<string>()
   readonly #serviceIds = new Set<string>()
   readonly #servicesWithSlots = new Set<string>()
+  /** Services that wait for a port that another service has. */
+  readonly #servicesAwaitingPorts = new Set<string>()
   /** Tasks marked as ORPHANED, by node. Their addresses become free when the node is removed. */
   readonly #orphans = new Map<string, Set<string>>()
 
@@ -188,7 +183,9 @@ export class Follower {
   }
 
   #setService(service: Service, previous?: Service): void {
-    this.allocations.holdPorts(service.id, ingressPorts(previous?.endpoint), ingressPorts(service.endpoint))
+    if (listAwaitedPorts(service).length > 0) this.#servicesAwaitingPorts.add(service.id)
+    else this.#servicesAwaitingPorts.delete(service.id)
+    if (previous && !isDeepStrictEqual(previous.endpoint?.ports, service.endpoint?.ports)) this.#retryPorts()
     const addresses = [...(service.endpoint?.virtualIps ?? []), ...listKeptAddresses(service)]
     this.#freed(this.allocations.hold(`service:${service.id}`, addresses))
     if (service.identities !== undefined) this.#servicesWithSlots.add(service.id)
@@ -203,7 +200,8 @@ export class Follower {
     this.#servicesWithSlots.delete(service.id)
     this.serviceErrors.delete(service.id)
     this.plugins.cancel(`service:${service.id}`)
-    this.allocations.holdPorts(service.id, ingressPorts(service.endpoint), [])
+    this.#servicesAwaitingPorts.delete(service.id)
+    this.#retryPorts()
     this.#freed(this.allocations.hold(`service:${service.id}`, []))
     this.#unblock(service.id, Number.POSITIVE_INFINITY)
   }
@@ -249,6 +247,12 @@ export class Follower {
     for (const serviceId of this.serviceErrors.keys()) this.services.add(serviceId)
   }
 
+  /** Retries the services that wait for a particular port, and those that have found none to choose. */
+  #retryPorts(): void {
+    for (const serviceId of this.#servicesAwaitingPorts) this.services.add(serviceId)
+    this.#retryServices()
+  }
+
   /** Retries only as many waiting tasks as can now succeed. */
   #unblock(key: string, count: number): void {
     const waiting = this.#blocked.get(key)
@@ -276,10 +280,6 @@ function concernsAllServices({ object, previous }: Change<'cluster'>): boolean {
 
 function changesPlace({ object, previous }: Change<'volume'>): boolean {
   return object.nodeId !== previous?.nodeId || object.operation?.nodeId !== previous.operation?.nodeId
-}
-
-function ingressPorts(endpoint: Endpoint | undefined): Endpoint['ports'] {
-  return (endpoint?.ports ?? []).filter((port) => port.mode === PublishMode.INGRESS && port.publishedPort !== 0)
 }
 
 /** Returns whether another service may have become a login service of the HTTP ingress, or ceased to be one. */

@@ -7,13 +7,15 @@
  * tasks in the store until then. If an allocation fails, the task's status says why, and it is retried when something
  * becomes free. The allocator's record (allocations.ts) depends only on the replicated objects.
  *
+ * A port belongs to one service, whoever wrote the spec. Another service that asks for it waits (ports.ts).
+ *
  * The addresses of a replica with data belong to its slot, and pass from each of its tasks to the next (slots.ts).
  *
  * A network with an IPAM plugin gets its subnets and addresses from the plugin (plugin-network.ts). No transaction
  * waits for a plugin.
  *
  * Start it only on the leader. When a new cluster object exists, it creates the networks `ingress`, `bridge` and
- * `host`. The control API checks specs and port conflicts beforehand.
+ * `host`. The control API checks specs beforehand.
  */
 export { IpamQueries } from './ipam-queries.ts'
 export { createAllocator } from './loop.ts'

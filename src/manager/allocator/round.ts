@@ -57,7 +57,7 @@ export function writeServices(view: WriteView, ids: readonly string[], follower:
     const outcome = allocateService(service, view, follower.allocations, logins.has(id))
     if (outcome.kind === 'failed') {
       follower.failService(id, outcome.reason)
-      const endpoint = withoutDroppedPorts(service)
+      const endpoint = withoutDroppedPorts(service, view)
       if (endpoint !== undefined) view.update('service', { ...service, endpoint })
       continue
     }

@@ -13,6 +13,7 @@ import { hasRoutes, isOnHostNetwork } from '../http-services.ts'
 import type { ReadView } from '../store/contract.ts'
 import { nameOf, type Allocations } from './allocations.ts'
 import { findIngress, isAllocated } from './networks.ts'
+import { choosePorts, mayPublish } from './ports.ts'
 
 export function needsIngress(service: Service): boolean {
   return (service.spec?.endpoint?.ports ?? []).some((port) => port.mode === PublishMode.INGRESS)
@@ -50,7 +51,7 @@ export function allocateService(
   isLogin: boolean,
 ): ServiceOutcome {
   const spec = service.spec?.endpoint
-  const ports = choosePorts(spec?.ports ?? [], service.endpoint?.ports ?? [], allocations)
+  const ports = choosePorts(service, view, allocations)
   if (ports === undefined)
     return { kind: 'failed', reason: 'no free published port between 30000 and 32767; name another port' }
   const virtualIps = spec?.mode === ResolutionMode.DNSRR ? [] : chooseVirtualIps(service, view, allocations, isLogin)
@@ -62,15 +63,18 @@ export function allocateService(
 }
 
 /**
- * Returns the service's present endpoint without the ports that its spec no longer has, or undefined if it has none of
- * these. Closing a port must not depend on a free address: a deployer could fill a network to keep a revoked port.
+ * Returns the service's present endpoint without the ports that its spec no longer has or that belong to another
+ * service, or undefined if it has none of these. Closing a port must not depend on a free address: a deployer could
+ * fill a network to keep a revoked port.
  */
-export function withoutDroppedPorts({ spec, endpoint }: Service): Endpoint | undefined {
+export function withoutDroppedPorts(service: Service, view: ReadView): Endpoint | undefined {
+  const { spec, endpoint } = service
   const isRequested = (port: PortConfig): boolean => (spec?.endpoint?.ports ?? []).some((each) => asksFor(each, port))
-  if (endpoint === undefined || endpoint.ports.every(isRequested)) return undefined
+  const isKept = (port: PortConfig): boolean => isRequested(port) && mayPublish(service, port, view)
+  if (endpoint === undefined || endpoint.ports.every(isKept)) return undefined
   // The endpoint's spec loses them too. Otherwise it would count as allocated after a rollback.
   const reduced = endpoint.spec && { ...endpoint.spec, ports: endpoint.spec.ports.filter(isRequested) }
-  return { ...endpoint, spec: reduced, ports: endpoint.ports.filter(isRequested) }
+  return { ...endpoint, spec: reduced, ports: endpoint.ports.filter(isKept) }
 }
 
 function asksFor(request: PortConfig, port: PortConfig): boolean {
@@ -89,32 +93,6 @@ export function isServiceAllocated(service: Service, view: ReadView): boolean {
   if (spec?.endpoint?.mode === ResolutionMode.DNSRR) return true
   const requested = networksOf(service, view).filter((id) => view.get('network', id)?.nodeLocal === false)
   return requested.every((id) => endpoint.virtualIps.some((virtual) => virtual.networkId === id))
-}
-
-function choosePorts(
-  requested: readonly PortConfig[],
-  current: readonly PortConfig[],
-  allocations: Allocations,
-): readonly PortConfig[] | undefined {
-  const isFixed = (protocol: PortConfig['protocol'], published: number): boolean =>
-    requested.some((port) => port.protocol === protocol && port.publishedPort === published)
-  // Entries without a port number keep their earlier port, unless another entry now names that port.
-  const spare = current.filter(
-    (port) => port.mode === PublishMode.INGRESS && !isFixed(port.protocol, port.publishedPort),
-  )
-  const ports: PortConfig[] = []
-  for (const port of requested) {
-    if (port.mode === PublishMode.HOST || port.publishedPort !== 0) {
-      ports.push(port)
-      continue
-    }
-    const at = spare.findIndex((known) => known.protocol === port.protocol && known.targetPort === port.targetPort)
-    const [kept] = at < 0 ? [] : spare.splice(at, 1)
-    const publishedPort = kept?.publishedPort ?? allocations.choosePort(port.protocol)
-    if (publishedPort === undefined) return undefined
-    ports.push({ ...port, publishedPort })
-  }
-  return ports
 }
 
 function chooseVirtualIps(

@@ -1,11 +1,13 @@
 /** Allocates addresses of tasks: NEW → PENDING. */
 import {
+  PublishMode,
   TaskState,
   type NetworkAttachment,
   type NetworkAttachmentConfig,
   type Service,
   type Task,
 } from '../../../proto/gen/objects.ts'
+import { listAwaitedPorts } from '../published-ports.ts'
 import type { ReadView } from '../store/contract.ts'
 import type { Allocations, Holding } from './allocations.ts'
 import { awaitsPlugin, isAllocated } from './networks.ts'
@@ -40,6 +42,10 @@ export function allocateTask(
   if (service !== undefined && !isServiceAllocated(service, view)) {
     return { kind: 'failed', reason: serviceError ?? 'the addresses of the service are not allocated yet' }
   }
+  // The mesh can add a port to running tasks later, but a container gets its host-mode ports when it is created.
+  const awaited = service && listAwaitedPorts(service).find(({ mode }) => mode === PublishMode.HOST)
+  if (awaited !== undefined)
+    return { kind: 'failed', reason: `port ${awaited.publishedPort} is in use by another service` }
   const attachments: NetworkAttachment[] = []
   const holdings: Holding[] = []
   for (const config of networkConfigs(task, service, view)) {

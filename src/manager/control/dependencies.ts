@@ -8,7 +8,7 @@ import {
 } from '../../../proto/gen/objects.ts'
 import { invalidArgument } from '../../shared/base/errors.ts'
 import type { ReadView } from '../store/contract.ts'
-import { listPublishers, publishedBy } from '../published-ports.ts'
+import { canShare, findAllocatedMode, listPublishers, publishedBy, toPortKey } from '../published-ports.ts'
 import { find } from './references.ts'
 import { badField } from './refusals.ts'
 
@@ -48,22 +48,22 @@ export function checkReferences(view: ReadView, task: TaskSpec): void {
 }
 
 /**
- * Checks that no other service publishes the same ports. Several services may use the same host-mode port, because the
- * scheduler places them on different nodes.
+ * Checks that no other service has the same ports, or asks for them. A port that the service has already is not
+ * checked, because another service may be waiting for it after an automatic rollback.
  *
  * @throws invalid-argument `port-in-use`
  */
 export function checkPorts(view: ReadView, ports: readonly PortConfig[], serviceId: string): void {
-  const requested = new Map(
-    ports
-      .filter((port) => port.publishedPort !== 0)
-      .map((port) => [`${port.protocol}/${port.publishedPort}`, port.mode]),
-  )
-  for (const service of new Set(ports.flatMap((port) => listPublishers(view, port)))) {
+  const current = view.get('service', serviceId)
+  const isAllocated = (port: PortConfig): boolean =>
+    current !== undefined && findAllocatedMode(current, port) === port.mode
+  const added = ports.filter((port) => port.publishedPort !== 0 && !isAllocated(port))
+  const requested = new Map(added.map((port) => [toPortKey(port), port.mode]))
+  for (const service of new Set(added.flatMap((port) => listPublishers(view, port)))) {
     if (service.id === serviceId) continue
     for (const port of publishedBy(service)) {
-      const mode = requested.get(`${port.protocol}/${port.publishedPort}`)
-      if (mode === undefined || (mode === PublishMode.HOST && port.mode === PublishMode.HOST)) continue
+      const mode = requested.get(toPortKey(port))
+      if (mode === undefined || canShare(mode, port.mode)) continue
       const how = port.mode === PublishMode.HOST ? 'a host-published' : 'an ingress'
       // The view of a deployer lists all services, but finds only its own.
       const isVisible = view.get('service', service.id) !== undefined

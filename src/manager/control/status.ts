@@ -30,11 +30,12 @@ import {
   type WaitingStart,
   type ExceedingStack,
   type OrphanedRun,
+  type TakenPort,
   listStoppedServices,
 } from '../../shared/problems/index.ts'
 import { certificateStates } from '../acme/index.ts'
 import { lacksProtection } from '../containment-change.ts'
-import { isAccepted, listExposedPorts } from '../exposed-ports.ts'
+import { formatPort, isAccepted, listExposedPorts } from '../exposed-ports.ts'
 import { listDrains } from '../forecast/index.ts'
 import { listUnreviewedGrants } from '../grant-reviews.ts'
 import { findDeployerDomains } from '../http-services.ts'
@@ -42,6 +43,7 @@ import { staysFinished } from '../task-rules/exit-marks.ts'
 import { eligibility } from '../task-rules/eligibility.ts'
 import { listUngrantedStops } from '../task-rules/grants.ts'
 import { shouldRun, newestFirst } from '../task-rules/task-life.ts'
+import { listAwaitedPorts, listRivals } from '../published-ports.ts'
 import type { RaftNode } from '../raft/contract.ts'
 import { findRouteConflicts } from '../route-conflicts.ts'
 import { effectiveMode } from '../service-state.ts'
@@ -143,6 +145,14 @@ function chooseName(targets: readonly AlertTarget[], { name, format }: AlertTarg
   return chosen
 }
 
+function findTakenPort(view: ReadView, service: Service): TakenPort | undefined {
+  for (const port of listAwaitedPorts(service)) {
+    const [holder] = listRivals(view, service.id, port)
+    if (holder !== undefined) return { service, name: formatPort(port), holder }
+  }
+  return undefined
+}
+
 function collectFacts(view: ReadView, components: StatusComponents, request: ProblemsRequest): StatusFacts {
   const { store, clock, raft, listGitFacts, listMissingBuilders } = components
   const { members, leader, raftId } = raft.status()
@@ -171,6 +181,7 @@ function collectFacts(view: ReadView, components: StatusComponents, request: Pro
     crowdedServices: listCrowdedServices(view, services),
     exposedServices: listExposedServices(view, services),
     exposedPorts: listUnacceptedPorts(view),
+    takenPorts: services.flatMap(({ service }) => findTakenPort(view, service) ?? []),
     exceedingStacks: listExceedingStacks(view),
     orphanedRuns: describeOrphanedRuns(view),
     unreviewedGrants: listUnreviewedGrants(view),

@@ -39,6 +39,7 @@ export interface StatusFacts extends ProblemsRequest {
   readonly crowdedServices?: readonly CrowdedService[]
   /** Those that nobody has accepted. */
   readonly exposedPorts?: readonly ExposedPort[]
+  readonly takenPorts?: readonly TakenPort[]
   readonly exceedingStacks?: readonly ExceedingStack[]
   readonly orphanedRuns?: readonly OrphanedRun[]
   readonly unreviewedGrants?: readonly UnreviewedGrant[]
@@ -80,6 +81,14 @@ export interface ExposedPort {
   readonly safe: string
   /** The router that has the login; undefined for a database. */
   readonly router: string | undefined
+}
+
+/** The first port that a service waits for, because another service has it. */
+export interface TakenPort {
+  readonly service: Service
+  /** As Compose writes it, such as `8080:80`. */
+  readonly name: string
+  readonly holder: Service
 }
 
 /** A delegated stack whose services or runs exceed its grants, usually since an upgrade or a restore. */

@@ -22,7 +22,7 @@ import { findMaintenanceProblem } from './maintenance.ts'
 import { findUnfinishedMoves } from './migrations.ts'
 import { findOverlaps } from './networks.ts'
 import { findLostMajority, findNodeProblems } from './nodes.ts'
-import { findPortProblems } from './ports.ts'
+import { findPortProblems, toTakenPortProblem } from './ports.ts'
 import { findReleaseProblems, withRecentRelease } from './releases.ts'
 import { findServiceProblem } from './services.ts'
 import { toSpreadProblem } from './spread.ts'
@@ -40,6 +40,7 @@ export type {
   RouteConflict,
   ExceedingStack,
   OrphanedRun,
+  TakenPort,
   UnreviewedGrant,
   WaitingStart,
 } from './facts.ts'
@@ -68,6 +69,7 @@ export function findProblems(facts: StatusFacts): readonly Problem[] {
     ...findStrainProblems(facts),
     ...findContainmentProblems(facts),
     ...findPortProblems(facts),
+    ...(facts.takenPorts ?? []).map(toTakenPortProblem),
     ...(facts.exceedingStacks ?? []).map(toGrantsProblem),
     ...(facts.orphanedRuns ?? []).map(toOrphanedRunProblem),
     ...(facts.unreviewedGrants ?? []).map(toReviewProblem),

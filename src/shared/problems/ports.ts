@@ -1,6 +1,6 @@
-/** Describes published ports that probably should not be public. */
+/** Describes published ports that probably should not be public, and those that a service does not get. */
 import { PUBLIC_PORTS_LABEL } from '../base/stack-labels.ts'
-import type { ExposedPort, StatusFacts } from './facts.ts'
+import type { ExposedPort, StatusFacts, TakenPort } from './facts.ts'
 import { createFinding, toServiceSubject, type ProblemFinding } from './finding.ts'
 
 /** Returns what the port does, as a clause whose subject is the port. */
@@ -25,5 +25,17 @@ export function findPortProblems({ exposedPorts = [] }: StatusFacts): readonly P
       message: `Port ${name} ${describeExposure(exposed)}`,
       advice: `Remove it, or publish it as ${safe}. If it is meant to be public, ${acceptance}`,
     })
+  })
+}
+
+/** Only admins get the detail, because the holder may belong to another stack. */
+export function toTakenPortProblem({ service, name, holder }: TakenPort): ProblemFinding {
+  const subject = toServiceSubject(service)
+  return createFinding('port-taken', `port/${service.id}`, {
+    critical: true,
+    subject,
+    message: `Service ${subject.name} waits for its port ${name}, because another service has it`,
+    detail: toServiceSubject(holder).name,
+    advice: `Publish another port, or remove this one from the other service; ${subject.name} then gets it immediately`,
   })
 }

@@ -97,6 +97,7 @@ export function findServiceProblem(facts: StatusFacts, subject: CheckedService):
     causes: [
       ...(task && hasFailed(task) ? [`node-pids/${task.nodeId}`] : []),
       ...(task && isVictim(task) ? listConditionCauses(facts.nodes.get(task.nodeId)) : []),
+      ...(cause?.code === 'no-address' ? [`port/${named.id}`] : []),
       ...(cause?.code === 'disk-full' ? [`disk/${task?.nodeId ?? ''}`] : []),
       ...findVolumes(facts, named.name)
         .filter(({ missing, nodeId }) => missing || !facts.nodes.has(nodeId))

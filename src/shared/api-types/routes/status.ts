@@ -36,6 +36,7 @@ export const ProblemKind = z.enum([
   'not-contained',
   'port-blocked',
   'port-exposed',
+  'port-taken',
   'exceeds-grants',
   'unreviewed-grant',
   'route-conflict',
