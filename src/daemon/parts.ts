@@ -161,7 +161,7 @@ function createMemberParts(basics: Basics, parts: LocalParts, features: () => re
     ...parts,
     swarm,
     peers,
-    faults: probes,
+    probes,
     describeNode: () => cluster.describeThisNode(basics, { ...parts, replicator, swarm, peers }),
     features: () => features().flatMap((part) => part.workerFeature ?? []),
     volumes: createVolumeComponents({

@@ -18,6 +18,7 @@ import { PROXY_NOT_STARTED } from '../shared/api-types/errors.ts'
 import type { Clock } from '../shared/base/clock.ts'
 import { readDate } from '../shared/base/dates.ts'
 import { failedPrecondition, unavailable } from '../shared/base/errors.ts'
+import type { Faults } from '../shared/base/faults.ts'
 import type { Logger } from '../shared/base/logger.ts'
 import { pathExists } from '../shared/base/read-state.ts'
 import { ReconcileLoop } from '../shared/base/reconcile-loop.ts'
@@ -55,6 +56,7 @@ export { percentile } from './meters.ts'
 export interface HttpProxyComponents {
   readonly clock: Clock
   readonly logger: Logger
+  readonly faults: Faults
   readonly engine: Pick<ContainerEngine, 'list' | 'events'>
   readonly memory: MemoryDirectories
   /** The node's memory, which sets the proxy's limits. */

@@ -1,5 +1,6 @@
 /** Options for creating the data plane. */
 import type { Clock } from '../shared/base/clock.ts'
+import type { Faults } from '../shared/base/faults.ts'
 import type { Logger } from '../shared/base/logger.ts'
 import type { BridgeSettings } from './plan/default-bridge.ts'
 import type { LocalPool } from './plan/subnets.ts'
@@ -11,6 +12,7 @@ export interface NetworkPlaneOptions {
   readonly stateDir: string
   readonly clock: Clock
   readonly logger: Logger
+  readonly faults: Faults
   /** Entry file of the kernel thread. By default `thread.ts` in this directory; a bundled program must set it. */
   readonly threadUrl?: URL
   readonly bridge?: BridgeSettings

@@ -2,6 +2,7 @@
 import type { ManagerAddress, NodePeer } from '../../proto/gen/dispatcher.ts'
 import type { Node, NodeDescription, NodeCondition, Task } from '../../proto/gen/objects.ts'
 import type { Clock } from '../shared/base/clock.ts'
+import type { Faults } from '../shared/base/faults.ts'
 import type { Startable } from '../shared/base/lifecycle.ts'
 import type { Logger } from '../shared/base/logger.ts'
 import type { Random } from '../shared/base/random.ts'
@@ -34,12 +35,13 @@ export interface WorkerComponents {
   readonly clock: Clock
   readonly random: Random
   readonly logger: Logger
+  readonly faults: Faults
   /** Logs, usage reports, HTTP routes and the like. Default: none. */
   readonly features?: readonly CreateWorkerFeature[]
   /** Absent in tests whose tasks have no volumes. */
   readonly volumes?: VolumeComponents
   /** Absent in tests whose nodes cannot fail. */
-  readonly faults?: NodeFaults | undefined
+  readonly probes?: NodeFaults | undefined
   /** Production uses `containerExecutor`. */
   executor(context: ExecutorContext): Executor
   /** Called before each session, and by `descriptionChanged`. */

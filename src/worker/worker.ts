@@ -136,9 +136,9 @@ class TaskWorker implements NodeWorker {
   }
 
   #createGuard(): FaultGuard | undefined {
-    const { clock, faults } = this.#components
+    const { clock, probes } = this.#components
     const isFaultStored = (): boolean => findBlockingCondition(this.#node) !== undefined
-    return faults && new FaultGuard({ clock, faults, isFaultStored })
+    return probes && new FaultGuard({ clock, faults: probes, isFaultStored })
   }
 
   #createVolumes(): NodeVolumes | undefined {
@@ -471,9 +471,9 @@ class TaskWorker implements NodeWorker {
 
   /** Waits for a write, but not for a hung disk: the node must keep routing requests to the right tasks. */
   async #unlessHung(write: Promise<void>): Promise<void> {
-    const { clock, faults } = this.#components
-    if (faults === undefined) return write
-    while (!faults.isDiskHung) if (await endsWithin(clock, STORE_RETRY_MS, write)) return
+    const { clock, probes } = this.#components
+    if (probes === undefined) return write
+    while (!probes.isDiskHung) if (await endsWithin(clock, STORE_RETRY_MS, write)) return
   }
 
   /** Resolves when the data is written, or when a retry is scheduled. */

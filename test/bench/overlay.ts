@@ -18,6 +18,7 @@ import { join } from 'node:path'
 import { monitorEventLoopDelay } from 'node:perf_hooks'
 import { parseArgs } from 'node:util'
 import { systemClock } from '../../src/shared/base/clock.ts'
+import { Faults } from '../../src/shared/base/faults.ts'
 import { createLogger } from '../../src/shared/base/logger.ts'
 import {
   createNetworkPlane,
@@ -160,11 +161,12 @@ async function inside(): Promise<void> {
     `ip link set lo up; ip link add eth0 type veth peer name peer0; ip address add ${OWN}/24 dev eth0; ip link set eth0 up; ip link set peer0 up`,
   ])
   writeFileSync(join(directory, 'resolv.conf'), 'nameserver 127.0.0.1\n')
+  const basics = { clock: systemClock(), logger: createLogger({ level: 'warn' }) }
   const plane = createNetworkPlane({
     execRoot: join(directory, 'exec'),
     stateDir: join(directory, 'state'),
-    clock: systemClock(),
-    logger: createLogger({ level: 'warn' }),
+    ...basics,
+    faults: new Faults(basics),
     resolvConfPath: join(directory, 'resolv.conf'),
   })
   try {

@@ -9,6 +9,7 @@ import { join } from 'node:path'
 import { buffer } from 'node:stream/consumers'
 import { HttpService, type HttpCertificate } from '../../proto/gen/dispatcher.ts'
 import { systemClock } from '../../src/shared/base/clock.ts'
+import { Faults } from '../../src/shared/base/faults.ts'
 import { silentLogger } from '../../src/shared/base/logger.ts'
 import { mountMemory } from '../../src/engine/files/volumes.ts'
 import type { HttpAssignment } from '../../src/ingress/contract.ts'
@@ -42,6 +43,7 @@ export class TestProxy implements AsyncDisposable {
   readonly directory = mkdtempSync(join(tmpdir(), 'proxy-'))
   /** What the proxy has logged as a warning. */
   readonly warnings: unknown[] = []
+  readonly faults = new Faults({ clock: systemClock(), logger: silentLogger })
   readonly #memoryBytes: number
   proxy: HttpProxy
 
@@ -56,6 +58,7 @@ export class TestProxy implements AsyncDisposable {
       {
         clock: systemClock(),
         logger: { ...silentLogger, warn: (facts: unknown) => void this.warnings.push(facts) },
+        faults: this.faults,
         engine: { list: async () => [], events: () => () => undefined },
         memory: { mount: mountMemory, unmount: detachMount },
         memoryBytes: this.#memoryBytes,

@@ -14,6 +14,7 @@ import { DeviceCatalog } from '../../src/runtime/cdi/index.ts'
 import { createImages } from '../../src/runtime/image/index.ts'
 import { Volumes } from '../../src/runtime/volume/index.ts'
 import { systemClock } from '../../src/shared/base/clock.ts'
+import { Faults } from '../../src/shared/base/faults.ts'
 import { createLogger } from '../../src/shared/base/logger.ts'
 import { eventually } from './cluster.ts'
 import { BURST, holding, leaking, SETTLE_MS, UNTIL_TRIGGERED } from './memory-users.ts'
@@ -29,7 +30,8 @@ export async function startSmallEngine(mebibytes: number): Promise<ContainerEngi
   const basics = { dataRoot, execRoot, clock: systemClock(), logger: createLogger({ level: 'error' }) }
   const { images, snapshots } = createImages({ ...basics, usersOf: () => [] })
   const volumes = new Volumes(basics)
-  const plane = createNetworkPlane({ ...basics, execRoot: `${execRoot}/net`, stateDir: `${dataRoot}/network` })
+  const faults = new Faults(basics)
+  const plane = createNetworkPlane({ ...basics, faults, execRoot: `${execRoot}/net`, stateDir: `${dataRoot}/network` })
   const reservedMemoryBytes = totalmem() - mebibytes * MIB
   const devices = new DeviceCatalog([])
   const engine = createContainerEngine({ ...basics, images, snapshots, volumes, plane, devices, reservedMemoryBytes })

@@ -4,6 +4,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { NodeDescription } from '../../proto/gen/objects.ts'
 import { systemClock } from '../../src/shared/base/clock.ts'
+import { Faults } from '../../src/shared/base/faults.ts'
 import { systemRandom } from '../../src/shared/base/ids.ts'
 import { silentLogger } from '../../src/shared/base/logger.ts'
 import { createWorker, taskLogs, type NodeWorker } from '../../src/worker/index.ts'
@@ -54,6 +55,7 @@ export class TestAgent implements AsyncDisposable {
           clock: systemClock(),
           random: systemRandom,
           logger: silentLogger,
+          faults: new Faults({ clock: systemClock(), logger: silentLogger }),
           executor: () => executor,
           features: [taskLogs],
           describeNode: () =>

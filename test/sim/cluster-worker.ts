@@ -5,6 +5,7 @@
 import { EventEmitter } from 'node:events'
 import { NodeDescription, NodeRole, type Task } from '../../proto/gen/objects.ts'
 import { sleep, type Clock } from '../../src/shared/base/clock.ts'
+import { Faults } from '../../src/shared/base/faults.ts'
 import { FEATURE_LEVEL } from '../../src/shared/base/feature-level.ts'
 import { silentLogger } from '../../src/shared/base/logger.ts'
 import { NODE_WENT_DOWN } from '../../src/shared/causes/node-down.ts'
@@ -114,6 +115,7 @@ export class SimWorker {
       clock,
       random: seededRandom(random.below(2 ** 31)),
       logger: silentLogger,
+      faults: new Faults({ clock, logger: silentLogger }),
       features: [taskLogs, socketCounts],
       executor: () => this.#executor(life, clock),
       describeNode: () => Promise.resolve(this.#description()),

@@ -50,7 +50,8 @@ export interface ClusterWorkerComponents {
   >
   readonly plane: WorkerComponents['plane']
   readonly volumes?: WorkerComponents['volumes']
-  readonly faults?: WorkerComponents['faults']
+  readonly probes?: WorkerComponents['probes']
+  readonly faults: WorkerComponents['faults']
   /** Returns the features of each new worker. */
   readonly features?: () => readonly CreateWorkerFeature[]
   readonly clock: Clock
@@ -231,6 +232,7 @@ export class ClusterWorker {
         executor,
         describeNode,
         faults: this.#components.faults,
+        probes: this.#components.probes,
         ...(this.#components.overrides && { overrides: this.#components.overrides }),
         dialAddress: (address) => swarm.dialAddress(address),
         managersChanged: (managers) => swarm.noticeManagers(managers),

@@ -74,7 +74,7 @@ export function createAttachments(
 }
 
 export function createProxy(
-  { configuration, clock, logger }: Basics,
+  { configuration, clock, logger, faults }: Basics,
   needs: { node: NodeAccess; engine: ContainerEngine; plane: NetworkPlane; images: NodeImages; describe: Describe },
 ): HttpProxy {
   const { node, engine, plane, images, describe } = needs
@@ -82,6 +82,7 @@ export function createProxy(
     {
       clock,
       logger: logger.child({ part: 'http' }),
+      faults,
       engine,
       memory: { mount: mountMemory, unmount: detachMount },
       memoryBytes: machineMemory(),
@@ -176,7 +177,7 @@ export function createNodeRoutes({ clock, logger }: Basics, needs: NodeRoutesNee
   })
 }
 
-interface AgentNeeds extends Pick<ClusterWorkerComponents, 'describeNode' | 'features' | 'volumes' | 'faults'> {
+interface AgentNeeds extends Pick<ClusterWorkerComponents, 'describeNode' | 'features' | 'volumes' | 'probes'> {
   readonly node: NodeAccess
   readonly images: NodeImages
   readonly engine: ContainerEngine
@@ -187,7 +188,7 @@ interface AgentNeeds extends Pick<ClusterWorkerComponents, 'describeNode' | 'fea
 }
 
 export function createAgent(
-  { configuration: { dataRoot }, clock, logger }: Basics,
+  { configuration: { dataRoot }, clock, logger, faults }: Basics,
   { images, engine, collection, node, ...needs }: AgentNeeds,
 ): ClusterWorker {
   const createExecutor = containerExecutor({
@@ -206,6 +207,7 @@ export function createAgent(
       clock,
       random: systemRandom,
       logger,
+      faults,
       executor: (context) => {
         const guarded = withDataGuard(createExecutor(context), { clock, logger, engine, report })
         return withEarlierData(guarded, { clock, engine, volumes: needs.volumes })

@@ -60,13 +60,17 @@ export function createVolumes({ configuration, clock, logger }: Basics, needs: {
   })
 }
 
-export function createPlane({ configuration, clock, logger }: Basics, needs: { plugins: NodePlugins }): NetworkPlane {
+export function createPlane(
+  { configuration, clock, logger, faults }: Basics,
+  needs: { plugins: NodePlugins },
+): NetworkPlane {
   const { dataRoot, execRoot } = configuration
   const plane = createNetworkPlane({
     execRoot,
     stateDir: join(dataRoot, 'network'),
     clock,
     logger: logger.child({ part: 'network' }),
+    faults,
     threadUrl: pathToFileURL(programFile('overlay-thread.js', '../overlay/thread.ts')),
     ...networkSettings(configuration),
   })

@@ -37,7 +37,7 @@ interface Needs {
 /** Keeps an image that a failover would need from being removed. It stands for the container that would then use it. */
 export const FAILOVER_USER = { containerId: 'of-failover', running: false }
 
-export function createReplicator({ configuration, clock, logger }: Basics, needs: Needs) {
+export function createReplicator({ configuration, clock, logger, faults }: Basics, needs: Needs) {
   const { node, swarm, peers, bus, volumes, plane, engine, images, collection } = needs
   const blobSources = createBlobSources(peers, clock)
   const standby = new Standby({
@@ -52,6 +52,7 @@ export function createReplicator({ configuration, clock, logger }: Basics, needs
     {
       clock,
       logger: logger.child({ part: 'replication' }),
+      faults,
       disk: volumes.cluster,
       dataRootProbe: needs.dataRootProbe,
       plane,

@@ -1,6 +1,7 @@
 /** The components that the driver `replicated` needs from the rest of the node. */
 import type { RenewRequest, RenewResponse } from '../../../proto/gen/replication.ts'
 import type { Clock } from '../../shared/base/clock.ts'
+import type { Faults } from '../../shared/base/faults.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import type { NetworkPlane } from '../../overlay/contract.ts'
 import type { WriteProbe } from '../../shared/base/write-probe.ts'
@@ -16,6 +17,7 @@ export interface ContainerExposure {
 export interface ReplicationComponents {
   readonly clock: Clock
   readonly logger: Logger
+  readonly faults: Faults
   readonly disk: Pick<ClusterDisk, 'find' | 'live'>
   readonly dataRootProbe: Pick<WriteProbe, 'unwritableMs'>
   readonly plane: Pick<NetworkPlane, 'changeFences' | 'sandbox'>

@@ -10,6 +10,7 @@ import { test } from 'node:test'
 import { NodeDescription, NodeState, TaskState } from '../../../proto/gen/objects.ts'
 import { systemClock } from '../../../src/shared/base/clock.ts'
 import type { EssaimError } from '../../../src/shared/base/errors.ts'
+import { Faults } from '../../../src/shared/base/faults.ts'
 import { systemRandom } from '../../../src/shared/base/ids.ts'
 import { silentLogger } from '../../../src/shared/base/logger.ts'
 import { ClusterWorker } from '../../../src/daemon/node/agent.ts'
@@ -38,6 +39,7 @@ class TestNode implements AsyncDisposable {
     })
     this.worker = new ClusterWorker(
       {
+        faults: new Faults({ clock: systemClock(), logger: silentLogger }),
         swarm: {
           onIdentity: (listener) => {
             this.become = listener

@@ -11,6 +11,7 @@ import { execRoutes } from '../../../src/api/routes/exec.ts'
 import { createApiServer } from '../../../src/api/server.ts'
 import type { ApiRoute } from '../../../src/api/route.ts'
 import { sleep, systemClock } from '../../../src/shared/base/clock.ts'
+import { Faults } from '../../../src/shared/base/faults.ts'
 import { createLogger } from '../../../src/shared/base/logger.ts'
 import { createContainerEngine, type ContainerEngine } from '../../../src/engine/index.ts'
 import { createNetworkPlane } from '../../../src/overlay/index.ts'
@@ -36,6 +37,7 @@ const plane = createNetworkPlane({
   stateDir: join(dataRoot, 'network'),
   clock,
   logger,
+  faults: new Faults({ clock, logger }),
 })
 await images.start()
 await volumes.start()

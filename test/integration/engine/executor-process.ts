@@ -6,6 +6,7 @@ import { createReadStream, existsSync, rmdirSync } from 'node:fs'
 import { mkdtemp, readFile, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { systemClock } from '../../../src/shared/base/clock.ts'
+import { Faults } from '../../../src/shared/base/faults.ts'
 import { silentLogger } from '../../../src/shared/base/logger.ts'
 import { createContainerEngine, type ContainerEngine } from '../../../src/engine/index.ts'
 import { createNetworkPlane } from '../../../src/overlay/index.ts'
@@ -39,6 +40,7 @@ executorCompliance('containers', async (): Promise<ExecutorUnderTest> => {
     stateDir: join(dataRoot, 'network'),
     clock,
     logger,
+    faults: new Faults({ clock, logger }),
   })
   await images.start()
   await volumes.start()

@@ -10,6 +10,7 @@ import path from 'node:path'
 import type { Readable } from 'node:stream'
 import { createControlClient, type ControlClient } from '../../../src/api/control-client.ts'
 import { systemClock } from '../../../src/shared/base/clock.ts'
+import { Faults } from '../../../src/shared/base/faults.ts'
 import { timedOut } from '../../kit/timeout.ts'
 import { taskLogs } from '../../../src/worker/index.ts'
 import { FEATURE_LEVEL } from '../../../src/shared/base/feature-level.ts'
@@ -239,6 +240,7 @@ export class TestNode {
     this.#agent = new ClusterWorker(
       {
         ...parts,
+        faults: new Faults(parts),
         swarm,
         plane: this.plane,
         executor: () => this.executor,

@@ -1,6 +1,7 @@
 /** Runs a data plane in its own process, in the network namespace of its host. hosts.ts sends it commands over IPC. */
 import { systemClock, type Clock } from '../../../src/shared/base/clock.ts'
 import { EssaimError, messageOf } from '../../../src/shared/base/errors.ts'
+import { Faults } from '../../../src/shared/base/faults.ts'
 import { createLogger } from '../../../src/shared/base/logger.ts'
 import { createNetworkPlane, type ClusterNetworkState, type NetworkPlane } from '../../../src/overlay/index.ts'
 import { Kernel } from '../../../src/overlay/linux/kernel.ts'
@@ -36,11 +37,14 @@ const clock: Clock = {
     return { clear: () => retries.splice(retries.indexOf(action), 1) }
   },
 }
+const logger = createLogger({ level: 'warn' })
+const faults = new Faults({ clock, logger })
 const plane: NetworkPlane = createNetworkPlane({
   execRoot: `${directory}/exec`,
   stateDir: `${directory}/state`,
   clock,
-  logger: createLogger({ level: 'warn' }),
+  logger,
+  faults,
   resolvConfPath: `${directory}/resolv.conf`,
   ...(dieAfter === undefined && dieBefore === undefined
     ? {}

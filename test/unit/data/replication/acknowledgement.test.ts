@@ -14,6 +14,8 @@ import { Fences } from '../../../../src/data/replication/fences.ts'
 import { Holdings } from '../../../../src/data/replication/holdings.ts'
 import { Leases, type LeaseParts } from '../../../../src/data/replication/leases.ts'
 import { ManualClock } from '../../../kit/manual-clock.ts'
+import { Faults } from '../../../../src/shared/base/faults.ts'
+import { silentLogger } from '../../../../src/shared/base/logger.ts'
 
 const VERSION = 7
 const copies = [{ nodeId: 'b', current: true, standbySince: VERSION }]
@@ -27,9 +29,11 @@ function createOwner(context: TestContext) {
   context.after(() => rmSync(directory, { recursive: true }))
   const kernel: { error?: Error | undefined } = {}
   let report: OwnerReport | undefined
+  const clock = new ManualClock()
   const components = {
-    clock: new ManualClock(),
-    logger: { warn: ignore, error: ignore },
+    clock,
+    logger: silentLogger,
+    faults: new Faults({ clock, logger: silentLogger }),
     disk: { find: () => ({ dataId: 'd', generation: 0, path: directory, referrers: ['running', 'ended'] }) },
     dataRootProbe: { unwritableMs: 0 },
     plane: {
