@@ -1,10 +1,10 @@
-/** Writes the list of risks in docs/guides/releases.md from src/shared/risks. */
+/** Writes the list of risks in docs/reference/risks.md from src/shared/risks. */
 import assert from 'node:assert/strict'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { EFFECTS, RISKS, type RiskResponse } from '../src/shared/risks/index.ts'
 
-export const GUIDE = join(import.meta.dirname, '../docs/guides/releases.md')
+export const PAGE = join(import.meta.dirname, '../docs/reference/risks.md')
 
 const START = '<!-- Generated from src/shared/risks by "npm run generate". -->'
 const END = '<!-- End of the generated list. -->'
@@ -31,9 +31,9 @@ function formatTitles(response: RiskResponse): string {
   return entries.join('\n')
 }
 
-/** Returns the text of the guide with the current list. */
-export function withRiskList(guide: string): string {
-  assert.ok(guide.includes(START) && guide.includes(END), 'the guide lacks the comments around its list of risks')
+/** Returns the text of the page with the current list. */
+export function withRiskList(page: string): string {
+  assert.ok(page.includes(START) && page.includes(END), 'the page lacks the comments around its list of risks')
   const paragraphs = [
     START,
     'A release asks about these risks:',
@@ -45,9 +45,9 @@ export function withRiskList(guide: string): string {
     "These warnings also stay in the release's history:",
     formatTitles('record'),
   ]
-  const before = guide.slice(0, guide.indexOf(START))
-  const after = guide.slice(guide.indexOf(END))
+  const before = page.slice(0, page.indexOf(START))
+  const after = page.slice(page.indexOf(END))
   return `${before}${paragraphs.join('\n\n')}\n\n${after}`
 }
 
-if (import.meta.main) writeFileSync(GUIDE, withRiskList(readFileSync(GUIDE, 'utf8')))
+if (import.meta.main) writeFileSync(PAGE, withRiskList(readFileSync(PAGE, 'utf8')))

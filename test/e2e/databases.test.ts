@@ -15,7 +15,7 @@ test('the database of docs/guides/databases.md is deployed, and finds its table 
   const { cluster, manager } = scene()
   const page = join(ROOT, 'docs/guides/databases.md')
   using shell = new Shell(manager)
-  shell.write('shop.yaml', /```yaml\n([^]*?)```/.exec(readFileSync(page, 'utf8'))?.[1] ?? '')
+  shell.write('compose.yaml', /```yaml\n([^]*?)```/.exec(readFileSync(page, 'utf8'))?.[1] ?? '')
   const commands =
     commandsOf(page)
       .get('Deploy it')

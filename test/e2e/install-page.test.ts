@@ -50,7 +50,7 @@ test('the installation guide takes five empty machines to a rolling update', asy
     /^(?=([^]*Ready){5})(?=([^]*Reachable){2})[^]*Leader/.test(await second.run(nodes)),
   )
   await second.run(next('/usr/lib/essaim/deploy/examples/demo-image.sh'))
-  await second.run(next('essaim stack deploy'))
+  await second.run(next('essaim compose'))
   assert.match(await third.run(next('essaim stack ps')), /(demo_web\.\d.*Running[^]*){3}/)
   assert.match(
     await all.network.runOutside(next('curl').split(' ')),

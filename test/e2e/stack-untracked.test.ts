@@ -29,12 +29,12 @@ const FILES = {
 
 /** Returns the command of the guide that contains this text. */
 function findCommand(text: string): string {
-  const line = GUIDE.split('\n').find((each) => each.startsWith('    essaim ') && each.includes(text))
+  const line = GUIDE.split('\n').find((each) => each.startsWith('    essaim ') && `${each}\n`.includes(text))
   assert.ok(line, text)
   return line.trim()
 }
 
-const DEPLOY = findCommand('deploy shop')
+const DEPLOY = findCommand('up -d\n')
 
 let scene: GitScene
 before(async () => {

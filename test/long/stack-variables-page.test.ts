@@ -53,13 +53,13 @@ test('the guide to variables works as written', async () => {
   assert.equal(await m1.docker('ps', '-q'), containers)
   assert.doesNotMatch(await run('bob', 'TAG=2 essaim stack diff shop'), /--confirm/)
   users.write('bob/.env', 'DEBUG=1')
-  assert.match(await run('bob', '! essaim stack deploy shop'), /not in git: DEBUG/)
+  assert.match(await run('bob', '! essaim compose up -d'), /not in git: DEBUG/)
   assert.doesNotMatch(await run('bob', 'essaim stack diff --confirm local-variables shop'), /needs --confirm/)
 
   // Both effects appear under one question, but the standing consent accepts only its own.
   await run('bob', "sed -i '/mailer:/,/mailer.env/d' compose.yaml")
   assert.match(
-    await run('bob', '! essaim stack deploy --confirm local-variables shop'),
+    await run('bob', '! essaim compose up -d --confirm local-variables'),
     /^Variables may get the wrong values:\n- .*DEBUG.*\n- .*would get them: SMTP_PASSWORD/m,
   )
 

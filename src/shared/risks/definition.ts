@@ -13,7 +13,7 @@ interface Shown<Facts> extends Described<Facts> {
 /** An effect that can stop a release. */
 export interface BlockingDefinition<Facts> extends Described<Facts> {
   readonly risk: RiskWith<'refuse' | 'ask'>
-  /** The effect's entry in the guide. It continues the words "This happens when". */
+  /** The effect's entry in the list of risks. It continues the words "This happens when". */
   readonly when: string
   /**
    * Returns the `ID` of the question, or the code of the refusal. The default is the effect's kind. Scripts read it,

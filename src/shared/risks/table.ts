@@ -10,7 +10,7 @@ export type RiskResponse = 'refuse' | 'ask' | 'warn' | 'record'
 
 interface Row {
   readonly response: RiskResponse
-  /** What the risk means to a user. It is the heading of the question, and of the entry in the guide. */
+  /** What the risk means to a user. It is the heading of the question, and of the entry in the list of risks. */
   readonly title: string
 }
 

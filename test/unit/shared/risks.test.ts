@@ -3,14 +3,14 @@ import assert from 'node:assert/strict'
 import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { GUIDE, withRiskList } from '../../../scripts/risks-doc.ts'
+import { PAGE, withRiskList } from '../../../scripts/risks-doc.ts'
 import { assessEffects, EFFECTS, groupByRisk, RISKS, type ReleaseEffect } from '../../../src/shared/risks/index.ts'
 
 const LOST_DOMAIN: ReleaseEffect = { kind: 'lost-domain', stack: 'shop', host: 'shop.test' }
 
-test('the list of risks in the guide is up to date', () => {
-  const guide = readFileSync(GUIDE, 'utf8')
-  assert.ok(guide === withRiskList(guide), 'run scripts/risks-doc.ts')
+test('the list of risks in the reference is up to date', () => {
+  const page = readFileSync(PAGE, 'utf8')
+  assert.ok(page === withRiskList(page), 'run scripts/risks-doc.ts')
 })
 
 test('every risk has an effect', () => {

@@ -31,7 +31,7 @@ export const ACCESS_EFFECTS = {
 
   socket: defineEffect<{ service: string; path: string }>({
     risk: 'exposure',
-    when: "a service that mounts `docker.sock`, or a directory such as `/run` or `/`, gets [Essaim's socket](../reference/compose.md#keys-for-a-single-machine)",
+    when: "a service that mounts `docker.sock`, or a directory such as `/run` or `/`, gets [Essaim's socket](compose.md#keys-for-a-single-machine)",
     id: ({ service }) => `socket:${service}`,
     describe: ({ service, path }) =>
       `${service} would get Essaim's socket through ${path}. That makes it root on the cluster, also with :ro`,
@@ -39,7 +39,7 @@ export const ACCESS_EFFECTS = {
 
   'all-volumes': defineEffect<{ service: string }>({
     risk: 'exposure',
-    when: 'a service without the socket mounts [`/var/lib/docker/volumes`](../reference/compatibility.md#mounts-of-dockers-data-root)',
+    when: 'a service without the socket mounts [`/var/lib/docker/volumes`](compatibility.md#mounts-of-dockers-data-root)',
     id: ({ service }) => `all-volumes:${service}`,
     describe: ({ service }) =>
       `${service} would get the volumes of all stacks on its node through /var/lib/docker/volumes. ` +

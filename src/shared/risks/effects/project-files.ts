@@ -36,7 +36,7 @@ export const PROJECT_FILE_EFFECTS = {
 
   'replaced-files': defineEffect<{ volume: string; directory: string; files: string; isCertain: boolean }>({
     risk: 'data-loss',
-    when: 'a file that [git does not track](project-files.md#replace-an-untracked-file) gets other content',
+    when: 'a file that [git does not track](../guides/project-files.md#replace-an-untracked-file) gets other content',
     id: ({ volume }) => `replaced-files:${volume}`,
     standingConsent: ({ directory }) => `local-files=${directory}`,
     describe: ({ directory, files, isCertain }) =>

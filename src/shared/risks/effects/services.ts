@@ -14,7 +14,7 @@ export const SERVICE_EFFECTS = {
 
   'start-stopped': defineEffect<{ services: readonly string[] }>({
     risk: 'unwanted-start',
-    when: 'a service has [stopped replicas](stop.md)',
+    when: 'a service has [stopped replicas](../guides/stop.md)',
     standingConsent: () => START_STOPPED,
     describe: ({ services }) => `the release would start the stopped replicas of ${services.join(', ')}`,
   }),

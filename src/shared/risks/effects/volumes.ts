@@ -51,7 +51,7 @@ function describeRemedy(remedy: SeparationRemedy): string {
 export const VOLUME_EFFECTS = {
   'other-data': defineEffect<DataSeparation>({
     risk: 'wrong-files',
-    when: 'an edit [leaves the data of a service behind](databases.md#when-an-edit-would-leave-the-data-behind)',
+    when: 'an edit [leaves the data of a service behind](../guides/databases.md#when-an-edit-would-leave-the-data-behind)',
     id: ({ service }) => `other-data:${service}`,
     describe: describeSeparation,
   }),
@@ -131,7 +131,7 @@ export const VOLUME_EFFECTS = {
 
   'shared-data': defineEffect<{ stack: string; source: string; places: readonly string[] }>({
     risk: 'data-loss',
-    when: "a [staging copy](#make-a-staging-copy) writes to the original's data",
+    when: "a [staging copy](../guides/releases.md#make-a-staging-copy) writes to the original's data",
     id: ({ source }) => `shared-data:${source}`,
     describe: ({ stack, source, places }) =>
       `${stack} would write to ${places.join(' and ')}, as ${source} does. That is the real data, not a copy`,
@@ -165,7 +165,7 @@ export const VOLUME_EFFECTS = {
 
   'no-restore-point': defineEffect<{ subject: string; reason: string; label: string }>({
     risk: 'unsafe-start',
-    when: 'a label requires a [restore point](undo.md#which-releases-make-a-restore-point) that cannot be made',
+    when: 'a label requires a [restore point](../guides/undo.md#which-releases-make-a-restore-point) that cannot be made',
     describe: ({ subject, reason, label }) =>
       `the label ${label} requires a restore point of ${subject}, but ${reason}`,
   }),
