@@ -5349,6 +5349,7 @@ components:
         - node-down
         - node-fault
         - node-condition
+        - internal-fault
         - network
         - subnet-overlap
         - disk-full

@@ -23,6 +23,7 @@ import _m0 from "protobufjs/minimal.js";
 import { Empty } from "./control.ts";
 import { ManagerList } from "./dispatcher.ts";
 import { NodeRole } from "./objects.ts";
+import { FaultReport } from "./status.ts";
 
 export const protobufPackage = "essaim.v1";
 
@@ -101,6 +102,8 @@ export interface ManagerMetrics {
   /** Resident memory of the manager process. */
   readonly residentBytes: number;
   readonly cpuSeconds: number;
+  /** See `Faults.counts` in src/shared/base/faults.ts. */
+  readonly faultsByPart: { [key: string]: number };
 }
 
 export interface ManagerMetrics_NodesByStateEntry {
@@ -111,6 +114,15 @@ export interface ManagerMetrics_NodesByStateEntry {
 export interface ManagerMetrics_TasksByStateEntry {
   readonly key: string;
   readonly value: number;
+}
+
+export interface ManagerMetrics_FaultsByPartEntry {
+  readonly key: string;
+  readonly value: number;
+}
+
+export interface ManagerFaults {
+  readonly faults: readonly FaultReport[];
 }
 
 export interface UnlockRequest {
@@ -424,6 +436,7 @@ function createBaseManagerMetrics(): ManagerMetrics {
     leader: false,
     residentBytes: 0,
     cpuSeconds: 0,
+    faultsByPart: {},
   };
 }
 
@@ -471,6 +484,9 @@ export const ManagerMetrics = {
     if (message.cpuSeconds !== 0) {
       writer.uint32(113).double(message.cpuSeconds);
     }
+    Object.entries(message.faultsByPart).forEach(([key, value]) => {
+      ManagerMetrics_FaultsByPartEntry.encode({ key: key as any, value }, writer.uint32(122).fork()).ldelim();
+    });
     return writer;
   },
 
@@ -585,6 +601,16 @@ export const ManagerMetrics = {
 
           message.cpuSeconds = reader.double();
           continue;
+        case 15:
+          if (tag !== 122) {
+            break;
+          }
+
+          const entry15 = ManagerMetrics_FaultsByPartEntry.decode(reader, reader.uint32());
+          if (entry15.value !== undefined) {
+            message.faultsByPart[entry15.key] = entry15.value;
+          }
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -629,6 +655,15 @@ export const ManagerMetrics = {
     message.leader = object.leader ?? false;
     message.residentBytes = object.residentBytes ?? 0;
     message.cpuSeconds = object.cpuSeconds ?? 0;
+    message.faultsByPart = Object.entries(object.faultsByPart ?? {}).reduce<{ [key: string]: number }>(
+      (acc, [key, value]) => {
+        if (value !== undefined) {
+          acc[key] = globalThis.Number(value);
+        }
+        return acc;
+      },
+      {},
+    );
     return message;
   },
 };
@@ -741,6 +776,107 @@ export const ManagerMetrics_TasksByStateEntry = {
     const message = createBaseManagerMetrics_TasksByStateEntry() as any;
     message.key = object.key ?? "";
     message.value = object.value ?? 0;
+    return message;
+  },
+};
+
+function createBaseManagerMetrics_FaultsByPartEntry(): ManagerMetrics_FaultsByPartEntry {
+  return { key: "", value: 0 };
+}
+
+export const ManagerMetrics_FaultsByPartEntry = {
+  encode(message: ManagerMetrics_FaultsByPartEntry, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.key !== "") {
+      writer.uint32(10).string(message.key);
+    }
+    if (message.value !== 0) {
+      writer.uint32(16).int64(message.value);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): ManagerMetrics_FaultsByPartEntry {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseManagerMetrics_FaultsByPartEntry() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.key = reader.string();
+          continue;
+        case 2:
+          if (tag !== 16) {
+            break;
+          }
+
+          message.value = safeInteger(reader.int64() as unknown as number);
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<ManagerMetrics_FaultsByPartEntry>): ManagerMetrics_FaultsByPartEntry {
+    return ManagerMetrics_FaultsByPartEntry.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<ManagerMetrics_FaultsByPartEntry>): ManagerMetrics_FaultsByPartEntry {
+    const message = createBaseManagerMetrics_FaultsByPartEntry() as any;
+    message.key = object.key ?? "";
+    message.value = object.value ?? 0;
+    return message;
+  },
+};
+
+function createBaseManagerFaults(): ManagerFaults {
+  return { faults: [] };
+}
+
+export const ManagerFaults = {
+  encode(message: ManagerFaults, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    for (const v of message.faults) {
+      FaultReport.encode(v!, writer.uint32(10).fork()).ldelim();
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): ManagerFaults {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseManagerFaults() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.faults.push(FaultReport.decode(reader, reader.uint32()));
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<ManagerFaults>): ManagerFaults {
+    return ManagerFaults.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<ManagerFaults>): ManagerFaults {
+    const message = createBaseManagerFaults() as any;
+    message.faults = object.faults?.map((e) => FaultReport.fromPartial(e)) || [];
     return message;
   },
 };
@@ -1148,6 +1284,16 @@ export const LocalManagerService = {
     responseSerialize: (value: ManagerMetrics) => Buffer.from(ManagerMetrics.encode(value).finish()),
     responseDeserialize: (value: Buffer) => ManagerMetrics.decode(value),
   },
+  /** Returns the bugs that the process has contained. essaimd also calls it to find out whether the process hangs. */
+  getFaults: {
+    path: "/essaim.v1.LocalManager/GetFaults",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: Empty) => Buffer.from(Empty.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => Empty.decode(value),
+    responseSerialize: (value: ManagerFaults) => Buffer.from(ManagerFaults.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => ManagerFaults.decode(value),
+  },
   /** Streams an encrypted backup. A majority first confirms that this manager has all acknowledged changes. */
   snapshot: {
     path: "/essaim.v1.LocalManager/Snapshot",
@@ -1183,6 +1329,8 @@ export interface LocalManagerServer extends UntypedServiceImplementation {
   stop: handleUnaryCall<StopRequest, Empty>;
   /** Reads all tasks, so call it only when metrics are scraped. */
   getMetrics: handleUnaryCall<Empty, ManagerMetrics>;
+  /** Returns the bugs that the process has contained. essaimd also calls it to find out whether the process hangs. */
+  getFaults: handleUnaryCall<Empty, ManagerFaults>;
   /** Streams an encrypted backup. A majority first confirms that this manager has all acknowledged changes. */
   snapshot: handleServerStreamingCall<SnapshotRequest, SnapshotPiece>;
   /** Hands leadership over and leaves the Raft group; the process stays until Stop. */
@@ -1285,6 +1433,19 @@ export interface LocalManagerClient extends Client {
     metadata: Metadata,
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: ManagerMetrics) => void,
+  ): ClientUnaryCall;
+  /** Returns the bugs that the process has contained. essaimd also calls it to find out whether the process hangs. */
+  getFaults(request: Empty, callback: (error: ServiceError | null, response: ManagerFaults) => void): ClientUnaryCall;
+  getFaults(
+    request: Empty,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: ManagerFaults) => void,
+  ): ClientUnaryCall;
+  getFaults(
+    request: Empty,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: ManagerFaults) => void,
   ): ClientUnaryCall;
   /** Streams an encrypted backup. A majority first confirms that this manager has all acknowledged changes. */
   snapshot(request: SnapshotRequest, options?: Partial<CallOptions>): ClientReadableStream<SnapshotPiece>;

@@ -54,7 +54,25 @@ export interface NodeReport {
     | boolean
     | undefined;
   /** The date of the commit from which essaimd was built. 0 if unknown. */
-  readonly builtAtMs?: number | undefined;
+  readonly builtAtMs?:
+    | number
+    | undefined;
+  /** Those of essaimd and of the manager process. */
+  readonly faults: readonly FaultReport[];
+  /** A fault has kept the node from filling one of the other fields. */
+  readonly isPartial?: boolean | undefined;
+}
+
+/** A bug that a process has contained. See `Fault` in src/shared/base/faults.ts. */
+export interface FaultReport {
+  readonly part: string;
+  /** Both are "" if the part has failed as a whole. */
+  readonly objectType: string;
+  readonly objectId: string;
+  readonly error: string;
+  readonly forMs: number;
+  /** The fault is in the manager process, and not in essaimd. */
+  readonly inManager: boolean;
 }
 
 /** A volume whose periodic restore points have been failing for a day. */
@@ -150,6 +168,8 @@ export interface ProblemList {
   readonly newerImages: readonly NewerImages[];
   readonly stopped: readonly ProblemList_StoppedService[];
   readonly drains: readonly ProblemList_Drain[];
+  /** A fault has kept a whole section from being checked, so a problem that is not listed may still exist. */
+  readonly isPartial?: boolean | undefined;
 }
 
 /** See `NodeDrain` in src/shared/api-types/routes/status.ts. */
@@ -439,6 +459,8 @@ function createBaseNodeReport(): NodeReport {
     missingPoints: [],
     needsReboot: undefined,
     builtAtMs: undefined,
+    faults: [],
+    isPartial: undefined,
   };
 }
 
@@ -485,6 +507,12 @@ export const NodeReport = {
     }
     if (message.builtAtMs !== undefined) {
       writer.uint32(1929).double(message.builtAtMs);
+    }
+    for (const v of message.faults) {
+      FaultReport.encode(v!, writer.uint32(5602).fork()).ldelim();
+    }
+    if (message.isPartial !== undefined) {
+      writer.uint32(5608).bool(message.isPartial);
     }
     return writer;
   },
@@ -594,6 +622,20 @@ export const NodeReport = {
 
           message.builtAtMs = reader.double();
           continue;
+        case 700:
+          if (tag !== 5602) {
+            break;
+          }
+
+          message.faults.push(FaultReport.decode(reader, reader.uint32()));
+          continue;
+        case 701:
+          if (tag !== 5608) {
+            break;
+          }
+
+          message.isPartial = reader.bool();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -622,6 +664,108 @@ export const NodeReport = {
     message.missingPoints = object.missingPoints?.map((e) => MissingPoints.fromPartial(e)) || [];
     message.needsReboot = object.needsReboot ?? undefined;
     message.builtAtMs = object.builtAtMs ?? undefined;
+    message.faults = object.faults?.map((e) => FaultReport.fromPartial(e)) || [];
+    message.isPartial = object.isPartial ?? undefined;
+    return message;
+  },
+};
+
+function createBaseFaultReport(): FaultReport {
+  return { part: "", objectType: "", objectId: "", error: "", forMs: 0, inManager: false };
+}
+
+export const FaultReport = {
+  encode(message: FaultReport, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.part !== "") {
+      writer.uint32(10).string(message.part);
+    }
+    if (message.objectType !== "") {
+      writer.uint32(18).string(message.objectType);
+    }
+    if (message.objectId !== "") {
+      writer.uint32(26).string(message.objectId);
+    }
+    if (message.error !== "") {
+      writer.uint32(34).string(message.error);
+    }
+    if (message.forMs !== 0) {
+      writer.uint32(41).double(message.forMs);
+    }
+    if (message.inManager !== false) {
+      writer.uint32(48).bool(message.inManager);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): FaultReport {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseFaultReport() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.part = reader.string();
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.objectType = reader.string();
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.objectId = reader.string();
+          continue;
+        case 4:
+          if (tag !== 34) {
+            break;
+          }
+
+          message.error = reader.string();
+          continue;
+        case 5:
+          if (tag !== 41) {
+            break;
+          }
+
+          message.forMs = reader.double();
+          continue;
+        case 6:
+          if (tag !== 48) {
+            break;
+          }
+
+          message.inManager = reader.bool();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<FaultReport>): FaultReport {
+    return FaultReport.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<FaultReport>): FaultReport {
+    const message = createBaseFaultReport() as any;
+    message.part = object.part ?? "";
+    message.objectType = object.objectType ?? "";
+    message.objectId = object.objectId ?? "";
+    message.error = object.error ?? "";
+    message.forMs = object.forMs ?? 0;
+    message.inManager = object.inManager ?? false;
     return message;
   },
 };
@@ -1227,6 +1371,7 @@ function createBaseProblemList(): ProblemList {
     newerImages: [],
     stopped: [],
     drains: [],
+    isPartial: undefined,
   };
 }
 
@@ -1258,6 +1403,9 @@ export const ProblemList = {
     }
     for (const v of message.drains) {
       ProblemList_Drain.encode(v!, writer.uint32(4242).fork()).ldelim();
+    }
+    if (message.isPartial !== undefined) {
+      writer.uint32(5600).bool(message.isPartial);
     }
     return writer;
   },
@@ -1332,6 +1480,13 @@ export const ProblemList = {
 
           message.drains.push(ProblemList_Drain.decode(reader, reader.uint32()));
           continue;
+        case 700:
+          if (tag !== 5600) {
+            break;
+          }
+
+          message.isPartial = reader.bool();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -1355,6 +1510,7 @@ export const ProblemList = {
     message.newerImages = object.newerImages?.map((e) => NewerImages.fromPartial(e)) || [];
     message.stopped = object.stopped?.map((e) => ProblemList_StoppedService.fromPartial(e)) || [];
     message.drains = object.drains?.map((e) => ProblemList_Drain.fromPartial(e)) || [];
+    message.isPartial = object.isPartial ?? undefined;
     return message;
   },
 };

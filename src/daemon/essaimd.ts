@@ -55,7 +55,8 @@ export function createEssaimd({ configuration, logger, clock = createDaemonClock
   mkdirSync(dataRoot, { recursive: true, mode: DATA_ROOT_MODE })
   chmodSync(dataRoot, DATA_ROOT_MODE)
   const checked = new CheckedClock({ clock, logger }, join(dataRoot, 'clock.json'))
-  const basics: Basics = { configuration, clock: checked.clock, logger, faults: new Faults({ clock, logger }) }
+  const faults = new Faults({ clock, logger })
+  const basics: Basics = { configuration, clock: { ...checked.clock, faults }, logger, faults }
   const machine = readMachineFacts(basics)
   const { stages, bus } = createParts(basics, machine)
   return {

@@ -199,7 +199,7 @@ function createFeatures(basics: Basics, parts: MemberParts) {
     strains: () => [...usage.samples.saturation.listStrains(), ...engine.listStrains(), ...moveChecks.listStrains()],
     lostPoints: () => parts.losses.list(),
     missingPoints: () => points.periodic.listMissing(),
-    faults: async () => [
+    warnings: async () => [
       ...(await collectWarnings(features.filter((part) => part !== status))),
       ...parts.plane.notices().flatMap(({ code, message }) => (code === 'record-quarantined' ? message : [])),
     ],

@@ -7,7 +7,7 @@ import { NodeRole, NodeState, type Cluster, type Node, type NodeStatus } from '.
 import { VolumesService } from '../../proto/gen/volumes.ts'
 import type { Clock } from '../shared/base/clock.ts'
 import { messageOf } from '../shared/base/errors.ts'
-import { Faults } from '../shared/base/faults.ts'
+import { faultsOf, type Faults } from '../shared/base/faults.ts'
 import type { Startable } from '../shared/base/lifecycle.ts'
 import type { Logger } from '../shared/base/logger.ts'
 import type { Random } from '../shared/base/random.ts'
@@ -163,7 +163,7 @@ class ComposedManager implements Manager {
     this.#options = options
     this.#mustDemoteOthers = options.demoteOthers === true
     const { clock, random, logger, credentials } = components
-    this.faults = new Faults({ clock, logger })
+    this.faults = faultsOf({ clock, logger })
     // Store and Raft depend on each other. Neither is used before both exist.
     const store = createStore({ clock, proposer: { propose: (data, signal) => this.raft.propose(data, signal) } })
     this.store = store
@@ -237,7 +237,7 @@ class ComposedManager implements Manager {
         ...createClusterHandlers({ store, random, clock, credentials }),
         ...createNodeHandlers({ store, clock: store.clock, raft: this.raft }),
         ...createMaintenanceHandlers({ store, random, raft: this.raft, usage: this.dispatcher.usage }),
-        ...createStatusHandlers({ store, clock, random, raft: this.raft, ...statusSources }),
+        ...createStatusHandlers({ store, clock, random, faults: this.faults, raft: this.raft, ...statusSources }),
       }),
     )
     this.control = linearizable(control, (signal) => this.raft.readIndex(signal))

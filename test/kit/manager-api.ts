@@ -33,6 +33,7 @@ import { HistoryRecorder } from '../../src/manager/history/index.ts'
 import { createReplicationHandlers, ReplicationLoop } from '../../src/manager/replication/index.ts'
 import { gitHandlers } from '../../src/manager/stacks/git/index.ts'
 import { releaseHandlers } from '../../src/manager/stacks/releases/index.ts'
+import { Faults } from '../../src/shared/base/faults.ts'
 import { createStatusHandlers } from '../../src/manager/control/index.ts'
 import { LeaderProxy, LocalServer, fromServiceError, mount, openLocalChannel } from '../../src/manager/rpc/index.ts'
 import { makeNode } from '../unit/manager/scheduler/builders.ts'
@@ -80,7 +81,7 @@ export class ManagerApi implements AsyncDisposable {
     const handlers = {
       ...createReplicationHandlers({ ...parts, loop: new ReplicationLoop({ ...parts, issueTicket: () => '' }) }),
       ...cluster.control,
-      ...createStatusHandlers(parts),
+      ...createStatusHandlers({ ...parts, faults: new Faults(parts) }),
       ...createMaintenanceHandlers(parts),
       ...releaseHandlers({ ...parts, usage }),
       ...gitHandlers(parts),

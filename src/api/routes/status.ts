@@ -86,14 +86,25 @@ export function toVisibleProblem(user: StoredUser | undefined, problem: Problem)
   const { type = '', stack = '' } = problem.subject ?? {}
   const isOwn = ['stack', 'service', 'network', 'volume'].includes(type) && maySee(user, stack)
   const isOwnKey = type === 'user' && problem.subject?.id === user.id
-  if (!isOwn && !isOwnKey && !SHARED_KINDS.includes(problem.kind)) return undefined
-  return {
+  const isFault = problem.kind === 'internal-fault'
+  const isShared = SHARED_KINDS.includes(problem.kind) || (isFault && type === 'node')
+  const visible = {
     ...problem,
     detail: mayDeploy(user, stack) ? (problem.quote ?? '') : '',
     quote: undefined,
     covers: [],
     services: problem.services.filter((service) => maySee(user, service.stack)),
   }
+  if (isOwn || isOwnKey || isShared) return visible
+  return isFault ? toForeignFault(visible) : undefined
+}
+
+/** A fault of an object that the user may not see has absorbed the problems of the user's services, if any. */
+function toForeignFault(problem: Problem): Problem | undefined {
+  const [subject] = problem.services
+  if (subject === undefined) return undefined
+  const message = `A bug in Essaim affects something that service ${subject.name} needs`
+  return { ...problem, subject, message, advice: 'Ask an admin to run "essaim status"' }
 }
 
 function toApiTarget({ name, format, url, recipients }: AlertTarget, error: string): ApiTarget {

@@ -112,3 +112,6 @@ export async function writeMemberRecord(stateDir: string, record: MemberRecord):
 export async function removeMemberRecord(stateDir: string): Promise<void> {
   await removeWithSpare(path.join(stateDir, 'member.json'))
 }
+
+/** Returns the file in which a manager process leaves the reason for its exit. */
+export const toCrashFile = (execRoot: string): string => path.join(execRoot, 'manager-crash')

@@ -18,6 +18,7 @@ export function managerMetrics(manager: Manager): ManagerMetrics {
     raftAppliedIndex: status.appliedIndex,
     raftSnapshotIndex: status.snapshotIndex,
     raftMembers: status.members.length,
+    faultsByPart: Object.fromEntries(manager.faults.counts()),
     residentBytes: process.memoryUsage.rss(),
     cpuSeconds: (usage.user + usage.system) / 1e6,
   }

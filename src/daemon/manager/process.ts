@@ -16,15 +16,18 @@ import { LocalManagerService } from '../../../proto/gen/local.ts'
 import { logBestEffortTo } from '../../shared/base/best-effort.ts'
 import { systemClock } from '../../shared/base/clock.ts'
 import { messageOf } from '../../shared/base/errors.ts'
+import { Faults } from '../../shared/base/faults.ts'
 import { systemRandom } from '../../shared/base/ids.ts'
 import { allowSlowHandshakes } from '../../shared/base/internet.ts'
 import { createLogger, type Logger } from '../../shared/base/logger.ts'
 import { identify } from '../../shared/base/process-identity.ts'
+import { MAX_FAULTS, toFaultReports } from '../../shared/problems/index.ts'
 import { createRaftNode } from '../../manager/raft/node.ts'
 import { mount, LocalServer, type MountedService } from '../../manager/rpc/index.ts'
+import { writeCrashNote } from '../process/crash-note.ts'
 import { skipDestructorsAtExit } from '../process/exit.ts'
 import { CheckedClock } from '../checked-clock.ts'
-import { readManagerConfiguration, type ManagerConfiguration } from './configuration.ts'
+import { readManagerConfiguration, toCrashFile, type ManagerConfiguration } from './configuration.ts'
 import { ManagerHost } from './host.ts'
 import { managerProgramDigest } from './launch.ts'
 import { StateBoard } from './state.ts'
@@ -32,12 +35,13 @@ import { StateBoard } from './state.ts'
 interface LocalManagerComponents {
   readonly host: ManagerHost
   readonly board: StateBoard
+  readonly faults: Faults
   /** Terminates the process after the response has been sent. */
   exit(options: { readonly transferLeadership: boolean }): void
 }
 
 /** Responds to the calls of essaimd on the same machine. */
-function localManagerService({ host, board, exit }: LocalManagerComponents): MountedService {
+function localManagerService({ host, board, faults, exit }: LocalManagerComponents): MountedService {
   return mount(LocalManagerService, {
     getState: async () => board.state,
     watch: (_request, sink, call) => board.follow(sink, call.signal),
@@ -46,6 +50,7 @@ function localManagerService({ host, board, exit }: LocalManagerComponents): Mou
       return {}
     },
     getMetrics: async () => host.metrics(),
+    getFaults: async () => ({ faults: toFaultReports(faults.list(), true).slice(0, MAX_FAULTS) }),
     getUnlockKey: async () => ({ unlockKey: host.unlockKey() }),
     getIdentity: async () => host.identity(),
     renewCertificate: async () => {
@@ -83,11 +88,12 @@ async function main(): Promise<void> {
   const logger = createLogger({ level: configuration.logLevel })
   logBestEffortTo(logger)
   skipDestructorsAtExit()
-  process.on('uncaughtException', (error) => exitWithError(logger, error))
+  process.on('uncaughtException', (error) => exitWithError(configuration, logger, error))
   await serve(configuration, logger, values['force-new-cluster'])
 }
 
-function exitWithError(logger: Logger, error: Error): never {
+function exitWithError({ pidFile }: ManagerConfiguration, logger: Logger, error: Error): never {
+  writeCrashNote(toCrashFile(path.dirname(pidFile)), error)
   logger.error({ error }, 'manager exits')
   process.exit(EXIT_FATAL)
 }
@@ -95,14 +101,15 @@ function exitWithError(logger: Logger, error: Error): never {
 async function serve(configuration: ManagerConfiguration, logger: Logger, forceNewCluster: boolean): Promise<void> {
   const clockFile = path.join(path.dirname(configuration.stateDir), 'manager-clock.json')
   const checked = new CheckedClock({ clock: systemClock(), logger }, clockFile)
-  const { clock } = checked
+  const faults = new Faults({ clock: checked.clock, logger })
+  const clock = { ...checked.clock, faults }
   checked.start()
   const board = new StateBoard()
   board.update({ program: managerProgramDigest() })
   mkdirSync(path.dirname(configuration.socketPath), { recursive: true })
   writeFileSync(configuration.pidFile, JSON.stringify(identify(process.pid)))
   const localServer = new LocalServer({ logger }, { socketPath: configuration.socketPath })
-  const fatal = (error: Error): void => exitWithError(logger, error)
+  const fatal = (error: Error): void => exitWithError(configuration, logger, error)
   const host = new ManagerHost(
     {
       clock,
@@ -129,7 +136,7 @@ async function serve(configuration: ManagerConfiguration, logger: Logger, forceN
   // Closing the terminal that started essaimd must not end the manager.
   process.on('SIGHUP', () => undefined)
   process.on('unhandledRejection', (error) => fatal(error instanceof Error ? error : new Error(String(error))))
-  localServer.add([localManagerService({ host, board, exit })])
+  localServer.add([localManagerService({ host, board, faults, exit })])
   await localServer.start()
   await host.run()
 }

@@ -11,18 +11,26 @@ import { mkdirSync, rmSync } from 'node:fs'
 import path from 'node:path'
 import type { Client } from '@grpc/grpc-js'
 import { bestEffortSync } from '../../shared/base/best-effort.ts'
-import { sleep, sleepUnlessAborted, type Clock } from '../../shared/base/clock.ts'
+import { endsWithin, sleep, sleepUnlessAborted, type Clock } from '../../shared/base/clock.ts'
 import { ignoreFailedRequest, messageOf, unavailable } from '../../shared/base/errors.ts'
 import { watchDirectory } from '../../shared/base/directory-watch.ts'
 import { whenSettled } from '../../shared/base/lifecycle.ts'
 import type { Logger } from '../../shared/base/logger.ts'
-import { identify, isAlive, signalProcess, type ProcessIdentity } from '../../shared/base/process-identity.ts'
+import {
+  identify,
+  isAlive,
+  isComputing,
+  signalProcess,
+  type ProcessIdentity,
+} from '../../shared/base/process-identity.ts'
 import { LocalManagerService, ManagerState } from '../../../proto/gen/local.ts'
 import { pathExists, readRecord } from '../../shared/base/read-state.ts'
 import { Waiters } from '../../shared/base/waiters.ts'
 import { callUnary, openLocalChannel, serverStream } from '../../manager/rpc/index.ts'
 import type { ServiceDefinitionOf, RpcReply, RpcRequest } from '../../manager/rpc/contract.ts'
-import { writeManagerConfiguration, type ManagerConfiguration } from './configuration.ts'
+import { takeCrashNote, toSignalCrash } from '../process/crash-note.ts'
+import { toCrashFile, writeManagerConfiguration, type ManagerConfiguration } from './configuration.ts'
+import { ManagerHealth } from './health.ts'
 import { EXIT_DIRECTORY_TAKEN, launchManager, managerProgramDigest, maybeRotateLog } from './launch.ts'
 
 /** A running process responds immediately, unless the machine is overloaded. */
@@ -58,7 +66,14 @@ export interface SupervisorOptions {
   readonly logFile: string
 }
 
+interface FoundProcess {
+  readonly process: ProcessIdentity
+  /** See `managerProgramDigest`. */
+  readonly program: string
+}
+
 export class ManagerSupervisor {
+  readonly health: ManagerHealth
   readonly #components: SupervisorComponents
   readonly #options: SupervisorOptions
   readonly #listeners = new Set<(state: ManagerState | undefined) => void>()
@@ -73,6 +88,11 @@ export class ManagerSupervisor {
   constructor(components: SupervisorComponents, options: SupervisorOptions) {
     this.#components = components
     this.#options = options
+    this.health = new ManagerHealth(components, async () => {
+      if (this.#state === undefined) return []
+      const options = { timeoutMs: RESPONSE_TIMEOUT_MS }
+      return (await callUnary(this.channel(), LocalManagerService.getFaults, {}, options)).faults
+    })
   }
 
   static socketPath(execRoot: string): string {
@@ -174,6 +194,7 @@ export class ManagerSupervisor {
     this.#closeChannel()
     this.#process = undefined
     this.#failure = ''
+    this.health.noteStop()
     this.#set(undefined)
   }
 
@@ -199,11 +220,14 @@ export class ManagerSupervisor {
     let backoffMs = FIRST_BACKOFF_MS
     let force = forceNewCluster
     const ended = (): boolean => signal.aborted
+    // The process may have exited while essaimd did not run.
+    this.#takeCrashNote()
     while (!ended()) {
       const startedAtMs = clock.monotonicMs()
       try {
         await this.#adoptOrStart(file, force, signal)
         force = false
+        this.health.noteStart()
         await this.#follow(signal)
       } catch (error) {
         if (ended()) return
@@ -211,6 +235,7 @@ export class ManagerSupervisor {
         logger.warn({ error: this.#failure, backoffMs }, 'cannot start the manager process; retrying')
       }
       if (ended()) return
+      this.#takeCrashNote()
       this.#set(undefined)
       if (clock.monotonicMs() - startedAtMs > HEALTHY_AFTER_MS) backoffMs = FIRST_BACKOFF_MS
       await sleepUnlessAborted(clock, backoffMs, signal)
@@ -218,9 +243,13 @@ export class ManagerSupervisor {
     }
   }
 
+  #takeCrashNote(): void {
+    this.health.noteCrash(takeCrashNote(toCrashFile(this.#options.execRoot)))
+  }
+
   async #adoptOrStart(file: string, forceNewCluster: boolean, signal: AbortSignal): Promise<void> {
     const { logger } = this.#components
-    const found = forceNewCluster ? undefined : await this.#findProcess(HUNG_AFTER_MS, signal)
+    const found = forceNewCluster ? undefined : await this.#awaitResponse(signal)
     signal.throwIfAborted()
     if (found?.program === managerProgramDigest()) {
       this.#process = found.process
@@ -239,11 +268,25 @@ export class ManagerSupervisor {
     await this.#launch(file, forceNewCluster, signal)
   }
 
+  /** Does the same as `#findProcess`, and tells `health` about a process that runs but does not respond. */
+  async #awaitResponse(signal: AbortSignal): Promise<FoundProcess | undefined> {
+    const { clock } = this.#components
+    const search = this.#findProcess(HUNG_AFTER_MS, signal)
+    try {
+      if (await endsWithin(clock, RESPONSE_TIMEOUT_MS, search)) return await search
+      this.health.isSilent = true
+      const found = await search
+      const hung = found ? undefined : processOfFile(ManagerSupervisor.pidFile(this.#options.execRoot))
+      // A process that waits for its disk, or that somebody has stopped, shows no bug.
+      if (hung) this.health.noteCrash({ text: 'has hung, and essaimd has restarted it', isBug: isComputing(hung) })
+      return found
+    } finally {
+      this.health.isSilent = false
+    }
+  }
+
   /** Returns the process that responds on the socket. */
-  async #findProcess(
-    timeoutMs: number,
-    signal?: AbortSignal,
-  ): Promise<{ readonly process: ProcessIdentity; readonly program: string } | undefined> {
+  async #findProcess(timeoutMs: number, signal?: AbortSignal): Promise<FoundProcess | undefined> {
     const channel = openLocalChannel(this.#socket)
     try {
       const options = { timeoutMs, ...(signal ? { signal } : {}) }
@@ -262,6 +305,7 @@ export class ManagerSupervisor {
     const appeared = fileAppears(this.#socket, AbortSignal.any([signal, AbortSignal.timeout(START_TIMEOUT_MS)]))
     try {
       const child = launchManager({ configurationFile: file, forceNewCluster, logFile })
+      child.once('exit', (_code, exitSignal) => this.health.noteCrash(toSignalCrash(exitSignal)))
       // Store the process now, so that `stop` can end it even if this start is aborted.
       this.#process = child.pid === undefined ? undefined : identify(child.pid)
       await Promise.race([

@@ -31,6 +31,8 @@ export interface MetricsComponents {
   readonly clock: Clock
   readonly logger: Logger
   containers(): { readonly running: number; readonly paused: number; readonly stopped: number }
+  /** See `Faults.counts`. */
+  faults(): ReadonlyMap<string, number>
   probes(): { readonly run: number; readonly failed: number }
   events(): { readonly listeners: number; readonly published: number }
   swarm(): { readonly nodeId: string; readonly clusterId: string; readonly manager: boolean }
@@ -261,6 +263,26 @@ function registerSwarmNode(prometheus: Prometheus, registry: Registry, parts: Me
   })
 }
 
+function registerFaults(
+  prometheus: Prometheus,
+  registry: Registry,
+  parts: MetricsComponents,
+  askManager: () => Promise<ManagerMetrics | undefined>,
+): void {
+  new prometheus.Counter({
+    name: 'essaim_faults_total',
+    help: 'How often work has failed because of a bug in Essaim',
+    labelNames: ['process', 'part'],
+    registers: [registry],
+    async collect() {
+      const ofManager = Object.entries((await askManager())?.faultsByPart ?? {})
+      this.reset()
+      for (const [part, count] of parts.faults()) this.inc({ process: 'essaimd', part }, count)
+      for (const [part, count] of ofManager) this.inc({ process: 'manager', part }, count)
+    },
+  })
+}
+
 function registerManager(prometheus: Prometheus, registry: Registry, parts: MetricsComponents): void {
   // All gauges of one scrape share one response of the manager. The first gauge asks, and the others wait for it.
   let asked: Promise<ManagerMetrics | undefined> | undefined
@@ -270,6 +292,7 @@ function registerManager(prometheus: Prometheus, registry: Registry, parts: Metr
     })
     return asked
   }
+  registerFaults(prometheus, registry, parts, once)
   const number = (name: string, help: string, read: (metrics: ManagerMetrics) => number): void => {
     gauge(prometheus, registry, {
       name,

@@ -4,6 +4,7 @@
 import type { Client } from '@grpc/grpc-js'
 import { LocalManagerService, ManagerPhase, type ManagerMetrics } from '../../../proto/gen/local.ts'
 import type { Cluster } from '../../../proto/gen/objects.ts'
+import type { FaultReport } from '../../../proto/gen/status.ts'
 import { whenSettled } from '../../shared/base/lifecycle.ts'
 import { swarmLocked } from '../../manager/ca/index.ts'
 import { clusterSeenBy, fetchMetrics, hasPlainOverlay, untilServing } from '../manager/requests.ts'
@@ -63,6 +64,21 @@ export class OwnManager {
   /** Returns undefined if this node is not a manager, or its manager does not respond in time. */
   metrics(): Promise<ManagerMetrics | undefined> {
     return fetchMetrics(this.#supervisor)
+  }
+
+  /** Returns the bugs that the manager process has contained. */
+  listFaults(): Promise<readonly FaultReport[]> {
+    return this.#supervisor.health.listFaults()
+  }
+
+  /** See `ManagerHealth.trouble`. '' while the manager is locked, because then that is what a user must hear. */
+  get trouble(): string {
+    return this.#supervisor.state?.phase === ManagerPhase.LOCKED ? '' : this.#supervisor.health.trouble
+  }
+
+  /** Says why no manager process runs. '' if nothing is known. */
+  get failure(): string {
+    return this.trouble === '' ? this.#supervisor.failure : `the manager process ${this.trouble}`
   }
 
   /**

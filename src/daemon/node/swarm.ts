@@ -159,7 +159,7 @@ export class SwarmNode {
   status(): SwarmStatus {
     const problems = {
       removal: this.#removal,
-      manager: this.#supervisor.failure,
+      manager: this.manager.failure,
       lostAddress: this.#addresses.findLoss(this.#membership.record),
       membership: this.#loop.failure,
     }

@@ -5,7 +5,7 @@
 import { hostname } from 'node:os'
 import { join } from 'node:path'
 import { type AlertTarget, Node } from '../../../proto/gen/objects.ts'
-import { type NodeReport, ProblemList } from '../../../proto/gen/status.ts'
+import { NodeReport, ProblemList } from '../../../proto/gen/status.ts'
 import type { Alerts } from '../../monitoring/alerts/index.ts'
 import type { ControlClient } from '../../api/control-client.ts'
 import { statusRoutes } from '../../api/routes/status.ts'
@@ -16,18 +16,16 @@ import type { HistoryStore } from '../../monitoring/history/index.ts'
 import { ReconcileLoop } from '../../shared/base/reconcile-loop.ts'
 import { CONDITIONS, isDiskFailure, type KnownCondition } from '../../shared/causes/conditions.ts'
 import { toShareMs, type Peers } from '../../shared/peer/index.ts'
-import { formatProblem, withOwnCondition } from '../../shared/problems/index.ts'
+import { formatProblem, listProblemsWithoutManager, withOwnCondition } from '../../shared/problems/index.ts'
 import type { NodeConditions } from '../conditions/node-conditions.ts'
 import type { Basics, NodePart } from '../node-part.ts'
-import type { SwarmNode } from '../node/swarm.ts'
 import { ContainerEnds } from './container-ends.ts'
-import { collectReports, createReport, type ReportSources } from './reports.ts'
+import { collectReports, createReport, listOwnFaults, type ReportSources } from './reports.ts'
 
 interface StatusNeeds extends ReportSources {
   readonly control: ControlClient
   readonly peers: Peers
   readonly conditions: NodeConditions
-  readonly swarm: SwarmNode
   readonly historyStore: HistoryStore
   /** Returns the sentences about nodes that this one cannot reach. */
   networkProblems(): readonly string[]
@@ -61,7 +59,7 @@ export function createStatusPart(basics: Basics, needs: StatusNeeds): NodePart {
   })
   const ends = new ContainerEnds(basics.clock, needs.engine)
   needs.engine.events((event) => ends.note(event))
-  peers.onCall('node.report', () => createReport(needs, ends))
+  peers.onCall('node.report', () => createReport(basics.faults, needs, ends))
   const bundle = () => import('./support-bundle.ts')
   const problems = (signal: AbortSignal) => status.read(signal)
   const sources = { ...needs, dataRoot: basics.configuration.dataRoot, problems }
@@ -105,7 +103,7 @@ class ClusterStatus {
   readonly #basics: Basics
   readonly #needs: StatusNeeds
   #reports: { untilMs: number; readonly value: Promise<readonly NodeReport[]> } | undefined
-  /** As the manager has last listed them. They get the alert about a disk that blocks it. */
+  /** As the manager has last listed them. They get the alert about a disk that blocks it, or about its crash. */
   #targets: readonly AlertTarget[] = []
   #alerts: { readonly nodeId: string; readonly value: Lazy<Alerts> } | undefined
 
@@ -115,10 +113,21 @@ class ClusterStatus {
   }
 
   async read(signal: AbortSignal): Promise<ProblemList> {
-    const list = (await this.#unlessDiskFails((limit) => this.#askManager(limit), signal)) ?? ProblemList.create()
+    const list = await this.#unlessManagerFails((limit) => this.#askManager(limit), signal)
     const id = this.#needs.swarm.identity()?.nodeId ?? ''
     const status = { conditions: { items: this.#listDiskFailures() } }
-    return withOwnCondition(list, Node.create({ id, description: { hostname: hostname() }, status }))
+    const node = Node.create({ id, description: { hostname: hostname() }, status })
+    if (list !== undefined || status.conditions.items.length > 0)
+      return withOwnCondition(list ?? ProblemList.create(), node)
+    const trouble = this.#needs.swarm.manager.trouble || 'does not respond'
+    const faults = await listOwnFaults(this.#basics.faults, this.#needs)
+    const problems = listProblemsWithoutManager(node, trouble, faults, this.#basics.clock.wallMs())
+    return ProblemList.create({ problems })
+  }
+
+  /** Returns true if this node is a manager whose disk has failed, or whose process has crashed or hangs. */
+  #isManagerFailing(): boolean {
+    return this.#listDiskFailures().length > 0 || this.#needs.swarm.manager.trouble !== ''
   }
 
   #listDiskFailures(): readonly KnownCondition[] {
@@ -126,16 +135,16 @@ class ClusterStatus {
     return swarm.identity()?.role === 'manager' ? conditions.list().filter(isDiskFailure) : []
   }
 
-  /** Sends a request to this node's manager. Returns undefined if a failed disk has killed or blocked that. */
-  async #unlessDiskFails<T>(ask: (signal: AbortSignal) => Promise<T>, signal: AbortSignal): Promise<T | undefined> {
+  /** Sends a request to this node's manager. Returns undefined if that does not respond for a known reason. */
+  async #unlessManagerFails<T>(ask: (signal: AbortSignal) => Promise<T>, signal: AbortSignal): Promise<T | undefined> {
     const givenUp = new AbortController()
     const response = ask(AbortSignal.any([signal, givenUp.signal]))
     try {
       while (!(await endsWithin(this.#basics.clock, REPORTS_TIMEOUT_MS + ELECTION_WAIT_MS, response)))
-        if (this.#listDiskFailures().length > 0) return undefined
+        if (this.#isManagerFailing()) return undefined
       return await response
     } catch (error) {
-      if (this.#listDiskFailures().length === 0) throw error
+      if (!this.#isManagerFailing()) throw error
       return undefined
     } finally {
       givenUp.abort()
@@ -151,7 +160,9 @@ class ClusterStatus {
       reports = await this.#collectReports()
     } catch (error) {
       // The nodes are listed by the leader. With a majority, a list without their reports would be a false all-clear.
-      const own = await control.peekProblems({ ...known, reports: [] }, signal)
+      const faults = await listOwnFaults(this.#basics.faults, this.#needs)
+      const report = NodeReport.create({ nodeId: swarm.identity()?.nodeId ?? '', faults })
+      const own = await control.peekProblems({ ...known, reports: [report] }, signal)
       if (own.hasMajority) throw unavailable('status-unknown', `cannot ask the nodes: ${messageOf(error)}; try again`)
       return own
     }
@@ -163,8 +174,8 @@ class ClusterStatus {
 
   async peekTargets(signal: AbortSignal): Promise<readonly AlertTarget[]> {
     const { swarm, control } = this.#needs
-    if (!swarm.status().manager) return this.#listDiskFailures().length > 0 ? this.#targets : []
-    const settings = await this.#unlessDiskFails((limit) => control.peekAlertSettings({}, limit), signal)
+    if (!swarm.status().manager) return this.#isManagerFailing() ? this.#targets : []
+    const settings = await this.#unlessManagerFails((limit) => control.peekAlertSettings({}, limit), signal)
     this.#targets = settings?.targets ?? this.#targets
     return this.#targets
   }
@@ -172,7 +183,7 @@ class ClusterStatus {
   /** A node that joins another cluster gets a new id, and starts without alerts. */
   alerts(): Promise<Alerts> {
     const { nodeId, clusterId } = this.#needs.swarm.identity() ?? {}
-    const isManager = this.#needs.swarm.status().manager || this.#listDiskFailures().length > 0
+    const isManager = this.#needs.swarm.status().manager || this.#isManagerFailing()
     if (nodeId === undefined || clusterId === undefined || !isManager)
       throw unavailable('not-a-manager', 'only managers send alerts: ask one of them')
     if (this.#alerts?.nodeId !== nodeId)

@@ -303,7 +303,7 @@ interface MetricsNeeds {
 }
 
 export function createMetrics(
-  { configuration, clock, logger }: Basics,
+  { configuration, clock, logger, faults }: Basics,
   { machine, bus, engine, swarm, ofCluster }: MetricsNeeds,
 ): MetricsServer {
   const { id, hostInfo, version } = machine
@@ -314,6 +314,7 @@ export function createMetrics(
       version,
       clock,
       logger: logger.child({ part: 'metrics' }),
+      faults: () => faults.counts(),
       containers: () => engine.counts(),
       probes: () => engine.probeCounts(),
       events: () => ({ listeners: bus.listeners(), published: bus.published() }),

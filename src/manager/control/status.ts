@@ -8,20 +8,25 @@ import {
   type Service,
   type Task,
 } from '../../../proto/gen/objects.ts'
-import type { ProblemList, ProblemsRequest, SecretValues } from '../../../proto/gen/status.ts'
+import { FaultReport, type ProblemList, type ProblemsRequest, type SecretValues } from '../../../proto/gen/status.ts'
 import { formatOptions, grantsOf, isStackAccount, listMisfits } from '../../shared/access/index.ts'
 import { containerName } from '../../shared/service-spec/templates.ts'
 import type { Clock } from '../../shared/base/clock.ts'
 import { readDate } from '../../shared/base/dates.ts'
 import { alreadyExists, notFound, resourceExhausted } from '../../shared/base/errors.ts'
+import { formatError, type Faults } from '../../shared/base/faults.ts'
 import { newClusterObjectId } from '../../shared/base/ids.ts'
 import type { Random } from '../../shared/base/random.ts'
 import { ownerOf } from '../../shared/base/stack-labels.ts'
 import {
+  Checks,
   describeOpen,
   findProblems,
   formatReminder,
   isUnfinishedJournal,
+  listReported,
+  toFaultReports,
+  type CheckedFault,
   type ExposedPort,
   type GitFacts,
   type MissingBuilder,
@@ -57,6 +62,7 @@ import { listWaitingFailovers } from '../volumes/failovers.ts'
 import { listOnlyCopies } from '../volumes/status.ts'
 import { listAllCredentials } from './credentials.ts'
 import { listCrowdedServices } from './crowded-services.ts'
+import { toCheckedFault } from './fault-facts.ts'
 import { listSecretLines } from './redact.ts'
 import { groupActiveTasks, listOffenders, listOrphanedRuns } from './revocation.ts'
 
@@ -64,6 +70,7 @@ interface StatusComponents {
   readonly store: Store
   readonly clock: Clock
   readonly random: Random
+  readonly faults: Faults
   readonly raft: Pick<RaftNode, 'status'>
   readonly listGitFacts?: (view: ReadView) => readonly GitFacts[]
   readonly listMissingBuilders?: (view: ReadView) => readonly MissingBuilder[]
@@ -77,22 +84,8 @@ const MAX_TARGETS = 20
 
 export function createStatusHandlers(components: StatusComponents) {
   const { store, clock, random } = components
-  const getProblems = async (request: ProblemsRequest): Promise<ProblemList> => {
-    const facts = store.view((view) => collectFacts(view, components, request))
-    const { hasMajority, nodes, services } = facts
-    const stacks = services.map(({ service }) => ownerOf(service.spec?.annotations?.labels))
-    return {
-      problems: findProblems(facts),
-      hasMajority,
-      nodes: nodes.size,
-      stacks,
-      maintenance: describeOpen(facts.maintenance),
-      reminder: formatReminder(facts),
-      stopped: listStoppedServices(facts),
-      drains: hasMajority ? store.view((view) => listDrains(view, facts.nowMs)) : [],
-      newerImages: store.view((view) => components.listNewerImages?.(view) ?? []),
-    }
-  }
+  const getProblems = async (request: ProblemsRequest): Promise<ProblemList> =>
+    store.view((view) => listProblems(view, components, request))
   return {
     getProblems,
     peekProblems: getProblems,
@@ -153,55 +146,122 @@ function findTakenPort(view: ReadView, service: Service): TakenPort | undefined 
   return undefined
 }
 
-function collectFacts(view: ReadView, components: StatusComponents, request: ProblemsRequest): StatusFacts {
-  const { store, clock, raft, listGitFacts, listMissingBuilders } = components
+function listProblems(view: ReadView, components: StatusComponents, request: ProblemsRequest): ProblemList {
+  const checks = createChecks(view, components)
+  const facts = collectFacts(view, components, request, checks)
+  const { hasMajority, nodes, services } = facts
+  const notes = {
+    maintenance: checks.run('maintenance', () => describeOpen(facts.maintenance)),
+    reminder: checks.run('reminders', () => formatReminder(facts)),
+    stopped: checks.list('stops', () => listStoppedServices(facts)),
+    drains: hasMajority ? checks.list('drains', () => listDrains(view, facts.nowMs)) : [],
+    newerImages: checks.list('newer images', () => components.listNewerImages?.(view) ?? []),
+  }
+  // This comes last, because it also reports the checks that have failed.
+  const problems = findProblems(facts, checks)
+  const stacks = services.map(({ service }) => ownerOf(service.spec?.annotations?.labels))
+  const isPartial = checks.faults.some(({ objectType }) => objectType === '')
+  return { ...notes, problems, hasMajority, nodes: nodes.size, stacks, isPartial }
+}
+
+function findOwnNodeId({ raft }: StatusComponents): string {
+  const { members, raftId } = raft.status()
+  return members.find((member) => member.raftId === raftId)?.nodeId ?? ''
+}
+
+function createChecks(view: ReadView, components: StatusComponents): Checks {
+  const { faults } = components
+  return new Checks((site, error) => {
+    // The fault is logged and counted, but not kept. Each request repeats the check, and reports its own failures.
+    faults.record(site, error)
+    faults.clear(site)
+    const { type = '', id = '' } = site.object ?? {}
+    const report = FaultReport.create({ part: site.part, objectType: type, objectId: id, error: formatError(error) })
+    const unchecked = type === '' ? [] : [`${type}/${id}`, ...(type === 'node' ? listReported(id) : [])]
+    return { ...toCheckedFault(view, report, findOwnNodeId(components)), unchecked, isOfCheck: true }
+  })
+}
+
+function listFaults(view: ReadView, components: StatusComponents, { reports }: ProblemsRequest): CheckedFault[] {
+  const ownNodeId = findOwnNodeId(components)
+  // This process knows its faults better than the report of its node, which is older and may be cut.
+  const own = toFaultReports(components.faults.list(), true).map((fault) => toCheckedFault(view, fault, ownNodeId))
+  const reported = reports.flatMap(({ nodeId, faults, isPartial }) => {
+    const unchecked = isPartial === true ? listReported(nodeId) : []
+    return faults
+      .filter(({ inManager }) => !inManager || nodeId !== ownNodeId)
+      .map((fault) => ({ ...toCheckedFault(view, fault, nodeId), unchecked }))
+  })
+  return [...own, ...reported]
+}
+
+function collectFacts(
+  view: ReadView,
+  components: StatusComponents,
+  request: ProblemsRequest,
+  checks: Checks,
+): StatusFacts {
+  const { store, clock, raft } = components
   const { members, leader, raftId } = raft.status()
-  const nowMs = store.clock.wallMs()
-  const dateMs = clock.wallMs()
   // A follower knows only its own connections. It needs none to other followers while it has a leader.
   const isFollowing = leader !== undefined && leader.raftId !== raftId
   const hasIngress = view.cluster()?.http?.enabled === true
-  const services = [...view.list('service')].map((service) => toCheckedService(view, service))
+  const dateMs = clock.wallMs()
   return {
     ...request,
     // A proxy that is switched off says that it has not started.
     reports: request.reports.map((report) => (hasIngress ? report : { ...report, proxyProblem: '' })),
-    nowMs,
+    nowMs: store.clock.wallMs(),
     dateMs,
-    ownNodeId: members.find((member) => member.raftId === raftId)?.nodeId ?? '',
+    ownNodeId: findOwnNodeId(components),
     hasMajority: leader !== undefined,
     managers: members
       .filter(({ voter }) => voter)
       .map(({ nodeId, reachable }) => ({ nodeId, reachable: reachable || isFollowing })),
     nodes: new Map([...view.list('node')].map((node) => [node.id, node])),
-    services,
-    waitingStarts: components.listWaitingStarts?.(view) ?? [],
-    waitingFailovers: listWaitingFailovers(view),
-    ungrantedServiceIds: listUngrantedStops(view).map(({ id }) => id),
-    crowdedServices: listCrowdedServices(view, services),
-    exposedServices: listExposedServices(view, services),
-    exposedPorts: listUnacceptedPorts(view),
-    takenPorts: services.flatMap(({ service }) => findTakenPort(view, service) ?? []),
-    exceedingStacks: listExceedingStacks(view),
-    orphanedRuns: describeOrphanedRuns(view),
-    unreviewedGrants: listUnreviewedGrants(view),
+    faults: listFaults(view, components, request),
+    ...collectServiceFacts(view, components, checks),
+    ...collectDataFacts(view, components, request, checks),
     networks: [...view.list('network')],
-    volumes: [...view.list('volume')],
-    onlyCopies: new Map([...view.list('node')].map((node) => [node.id, listOnlyCopies(view, node)])),
-    splitVolumes: listSplitVolumes(view),
-    sharingServers: listSharingServers(view),
-    strayData: listStrayData(view, request),
-    backups: toBackupFacts(view, computeOverview(view, readDate(clock).latestMs).items),
-    releases: listNewestReleases(view),
-    repositories: listGitFacts?.(view) ?? [],
-    missingBuilders: listMissingBuilders?.(view) ?? [],
     maintenance: view.cluster()?.maintenance,
-    unfinishedJournals: [...view.list('config')].filter(isUnfinishedJournal),
-    routeConflicts: findRouteConflicts(view),
-    certificates: hasIngress ? certificateStates(view, dateMs) : [],
+    unfinishedJournals: checks.list('migrations', () => [...view.list('config')].filter(isUnfinishedJournal)),
+    routeConflicts: checks.list('routes', () => findRouteConflicts(view)),
+    certificates: hasIngress ? checks.list('certificates', () => certificateStates(view, dateMs)) : [],
     rootCaPem: view.cluster()?.rootCa?.certificatePem,
-    keys: listKeys(view),
-    deployerDomains: findDeployerDomains(view),
+    keys: checks.list('keys', () => listKeys(view)),
+    deployerDomains: checks.run('certificates', () => findDeployerDomains(view)) ?? new Map(),
+  }
+}
+
+function collectServiceFacts(view: ReadView, components: StatusComponents, checks: Checks) {
+  const services = checks.each('service', view.list('service'), (service) => [toCheckedService(view, service)])
+  return {
+    services,
+    waitingStarts: checks.list('stops', () => components.listWaitingStarts?.(view) ?? []),
+    ungrantedServiceIds: checks.list('stops', () => listUngrantedStops(view).map(({ id }) => id)),
+    crowdedServices: checks.list('spreading', () => listCrowdedServices(view, services)),
+    exposedServices: checks.list('containment', () => listExposedServices(view, services)),
+    exposedPorts: checks.list('ports', () => listUnacceptedPorts(view)),
+    takenPorts: checks.list('ports', () => services.flatMap(({ service }) => findTakenPort(view, service) ?? [])),
+    exceedingStacks: checks.list('grants', () => listExceedingStacks(view)),
+    orphanedRuns: checks.list('grants', () => describeOrphanedRuns(view)),
+    unreviewedGrants: checks.list('grants', () => listUnreviewedGrants(view)),
+    releases: checks.list('releases', () => listNewestReleases(view)),
+    repositories: checks.list('repositories', () => components.listGitFacts?.(view) ?? []),
+    missingBuilders: checks.list('builders', () => components.listMissingBuilders?.(view) ?? []),
+  }
+}
+
+function collectDataFacts(view: ReadView, { clock }: StatusComponents, request: ProblemsRequest, checks: Checks) {
+  const listCopies = () => [...view.list('node')].map((node) => [node.id, listOnlyCopies(view, node)] as const)
+  return {
+    volumes: [...view.list('volume')],
+    onlyCopies: new Map(checks.list('volumes', listCopies)),
+    waitingFailovers: checks.list('volumes', () => listWaitingFailovers(view)),
+    splitVolumes: checks.list('volumes', () => listSplitVolumes(view)),
+    sharingServers: checks.list('volumes', () => listSharingServers(view)),
+    strayData: checks.list('volumes', () => listStrayData(view, request)),
+    backups: checks.run('backups', () => toBackupFacts(view, computeOverview(view, readDate(clock).latestMs).items)),
   }
 }
 

@@ -72,13 +72,13 @@ export class Alerts {
     await this.copies.spread(signal)
   }
 
-  #observe({ problems, hasMajority }: ProblemList): void {
+  #observe({ problems, hasMajority, isPartial = false }: ProblemList): void {
     const { clock, delayMs } = this.#components
     const covered = new Set(problems.flatMap(({ covers }) => covers))
     const listed = new Set(problems.map(({ id }) => id))
     const { alerts, durations } = observe(this.copies.ledger.alerts, this.#durations, {
       problems: problems.map(toApiProblem),
-      isHidden: (id) => !listed.has(id) && (covered.has(id) || !hasMajority),
+      isHidden: (id) => !listed.has(id) && (covered.has(id) || !hasMajority || isPartial),
       // After a long pause, one observation must not decide alone.
       elapsedMs: Math.min(clock.monotonicMs() - this.#observedMs, delayMs / 2),
       nowMs: readDate(clock).latestMs,

@@ -91,6 +91,24 @@ export class Faults {
     if (this.#entries.size > 0) this.#entries.delete(toKey(site))
   }
 
+  /**
+   * Runs work that is repeated anyway. A bug in it is a fault until a later run succeeds.
+   *
+   * @returns undefined after a bug
+   * @throws the other errors of the work
+   */
+  async attempt<T>(site: FaultSite, work: () => Promise<T> | T): Promise<T | undefined> {
+    try {
+      const result = await work()
+      this.clear(site)
+      return result
+    } catch (error) {
+      if (!isBug(error)) throw error
+      this.record(site, error)
+      return undefined
+    }
+  }
+
   /** Returns the current faults, oldest first. */
   list(): readonly Fault[] {
     const nowMs = this.#clock.monotonicMs()
@@ -124,13 +142,21 @@ export class Faults {
   }
 }
 
+/**
+ * Returns the faults of the process to which the clock belongs. Every part has a clock, so no part needs another
+ * argument for them. A thread or a test has a plain clock; its faults are logged and published, but not listed.
+ */
+export function faultsOf(components: { readonly clock: Clock; readonly logger: Logger }): Faults {
+  return components.clock.faults ?? new Faults(components)
+}
+
 const toKey = ({ part, object }: FaultSite): string => `${part}/${object?.type ?? ''}/${object?.id ?? ''}`
 
 /** Keeps only the first line. The other lines of a failed assertion show the compared values, which may be secret. */
-function formatError(error: unknown): string {
-  const name = error instanceof Error ? error.name : 'Error'
+export function formatError(error: unknown): string {
+  const name = error instanceof Error ? `${error.name}: ` : ''
   const [line = ''] = messageOf(error).split('\n', 1)
-  return `${name}: ${line}`.slice(0, MAX_ERROR_LENGTH)
+  return `${name}${line}`.slice(0, MAX_ERROR_LENGTH)
 }
 
 function listFrames(error: unknown): readonly string[] {

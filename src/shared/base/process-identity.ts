@@ -45,7 +45,16 @@ export function isAlive(identity: ProcessIdentity): boolean {
  * @throws unavailable `process-unreadable` if the state of the process cannot be read
  */
 export function isBusy({ pid }: ProcessIdentity): boolean {
-  return readStat(pid)?.isBusy === true
+  return ['R', 'D'].includes(readStat(pid)?.state ?? '')
+}
+
+/**
+ * Returns whether the process's first thread computes, or waits for a CPU.
+ *
+ * @throws unavailable `process-unreadable` if the state of the process cannot be read
+ */
+export function isComputing({ pid }: ProcessIdentity): boolean {
+  return readStat(pid)?.state === 'R'
 }
 
 /**
@@ -65,7 +74,8 @@ export function signalProcess(identity: ProcessIdentity, signal: NodeJS.Signals)
 
 interface ProcessStat {
   readonly hasEnded: boolean
-  readonly isBusy: boolean
+  /** The letter of proc_pid_stat(5). */
+  readonly state: string | undefined
   readonly startTicks: number
 }
 
@@ -82,5 +92,5 @@ function readStat(pid: number): ProcessStat | undefined {
   const fields = text.slice(text.lastIndexOf(')') + 2).split(' ')
   // The state describes the first thread, which may end while others continue.
   const hasEnded = (fields[0] === 'Z' || fields[0] === 'X') && Number(fields[17]) <= 1
-  return { hasEnded, isBusy: fields[0] === 'R' || fields[0] === 'D', startTicks: Number(fields[19]) }
+  return { hasEnded, state: fields[0], startTicks: Number(fields[19]) }
 }

@@ -244,6 +244,7 @@ const SERVICES: Readonly<Record<string, Readonly<Record<string, MethodRule>>>> =
   'essaim.v1.LocalManager': {
     GetState: reading(LOCAL),
     GetMetrics: reading(LOCAL),
+    GetFaults: reading(LOCAL),
     Watch: reading(LOCAL),
     Unlock: LOCAL,
     GetUnlockKey: reading(LOCAL),

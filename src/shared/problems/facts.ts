@@ -14,7 +14,7 @@ import type {
   Task,
   Volume,
 } from '../../../proto/gen/objects.ts'
-import type { ProblemsRequest } from '../../../proto/gen/status.ts'
+import type { FaultReport, Problem_Subject as Subject, ProblemsRequest } from '../../../proto/gen/status.ts'
 import type { StrayData } from '../volumes/volume-notices.ts'
 
 export interface StatusFacts extends ProblemsRequest {
@@ -53,7 +53,8 @@ export interface StatusFacts extends ProblemsRequest {
   readonly sharingServers: readonly (readonly Task[])[]
   /** At most one for each service. */
   readonly strayData: readonly (StrayData & { readonly service: Service })[]
-  readonly backups: BackupFacts
+  /** Undefined after a fault in their check. */
+  readonly backups: BackupFacts | undefined
   /** The newest release of each stack. */
   readonly releases: readonly Release[]
   readonly repositories?: readonly GitFacts[]
@@ -69,6 +70,23 @@ export interface StatusFacts extends ProblemsRequest {
   readonly rootCaPem?: string | undefined
   /** The keys of users that can reach the cluster now. */
   readonly keys?: readonly CheckedKey[]
+  /** The bugs that the nodes have contained. */
+  readonly faults?: readonly CheckedFault[]
+}
+
+export interface CheckedFault extends FaultReport {
+  readonly nodeId: string
+  readonly isFromManagerNode: boolean
+  /** The object, or the service of a task or a route. Undefined if the store does not have it, or it is damaged. */
+  readonly owner: Subject | undefined
+  /** The problem may have the owner as its subject. False if a worker reports an object that it does not use. */
+  readonly mayName: boolean
+  /** The services whose tasks need the object. */
+  readonly serviceIds: readonly string[]
+  /** Only `essaim status` itself has failed, so the object may work well. */
+  readonly isOfCheck?: boolean
+  /** The ids of the problems that cannot be checked while the fault lasts. */
+  readonly unchecked: readonly string[]
 }
 
 /** A public port of a known database, or one that bypasses the login of a route. */

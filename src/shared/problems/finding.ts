@@ -61,6 +61,12 @@ export function toVolumeSubject({ id, name, labels }: Volume): Subject {
 /** Returns "1 task" or "2 tasks". */
 export const formatCount = (count: number, noun: string): string => `${count} ${noun}${count === 1 ? '' : 's'}`
 
+/** Returns the first item of each group, then the second of each, and so on. */
+export function takeTurns<T>(items: readonly T[], groupOf: (item: T) => string): readonly T[] {
+  const numbered = [...Map.groupBy(items, groupOf).values()].flatMap((group) => [...group.entries()])
+  return numbered.sort(([a], [b]) => a - b).map(([, item]) => item)
+}
+
 /** Returns what is wrong and why, as a sentence. */
 export function formatMessage({ message, detail }: Pick<Problem, 'message' | 'detail'>): string {
   return `${(detail === '' ? message : `${message}: ${detail}`).replace(/\.$/, '')}.`

@@ -5,7 +5,8 @@ import type { NodeRoute } from '../api-types/http.ts'
 import { stackOf } from '../base/stack-labels.ts'
 import { formatRfc3339 } from '../base/units.ts'
 import type { StatusFacts } from './facts.ts'
-import { CLUSTER, createFinding, formatCount, toServiceSubject, type ProblemFinding } from './finding.ts'
+import { listRouteFaultCauses } from './faults.ts'
+import { CLUSTER, createFinding, formatCount, takeTurns, toServiceSubject, type ProblemFinding } from './finding.ts'
 
 /** A route has a problem if both limits are reached. Single errors on a quiet site are none. */
 const MIN_ERRORS_PER_MINUTE = 10
@@ -39,12 +40,6 @@ export function toRouteReports(routes: readonly NodeRoute[]): readonly RouteRepo
 
 const toSourceName = (routeId: string): string => routeId.split('/')[0] ?? ''
 
-/** Returns the first item of each group, then the second of each, and so on. */
-function takeTurns<T>(items: readonly T[], groupOf: (item: T) => string): readonly T[] {
-  const numbered = [...Map.groupBy(items, groupOf).values()].flatMap((group) => [...group.entries()])
-  return numbered.sort(([a], [b]) => a - b).map(([, item]) => item)
-}
-
 /** Returns each route once, with the traffic of all nodes. */
 export function sumRoutes(reports: readonly NodeReport[]): readonly RouteReport[] {
   const byRoute = Map.groupBy(
@@ -62,14 +57,18 @@ export function sumRoutes(reports: readonly NodeReport[]): readonly RouteReport[
   )
 }
 
-export function findRouteProblems({ reports, services }: StatusFacts): readonly ProblemFinding[] {
+export function findRouteProblems(facts: StatusFacts): readonly ProblemFinding[] {
+  const { reports, services } = facts
   const byName = new Map(services.map(({ service }) => [toServiceSubject(service).name, service]))
   const findings = sumRoutes(reports).flatMap((route) => {
     const service = byName.get(toSourceName(route.id))
     if (route.problem !== '') return toInvalidRoute(route, service)
     return findRouteErrors(route, service) ?? (route.loss === '' ? [] : toLostRoute(route, service))
   })
-  return foldRouters(findings)
+  return foldRouters(findings).map((finding) => ({
+    ...finding,
+    causes: [...finding.causes, ...listRouteFaultCauses(facts, finding.subject?.id ?? '')],
+  }))
 }
 
 /** Makes one problem of those that the routers of a service have in the same way. */

@@ -9,9 +9,11 @@ import type { Problem } from '../../../proto/gen/status.ts'
 import { toDate } from '../base/dates.ts'
 import { findBackupProblems } from './backups.ts'
 import { findBuilderProblems } from './builders.ts'
+import type { Checks } from './checks.ts'
 import { findContainerProblems } from './containers.ts'
 import { findContainmentProblems } from './containment.ts'
 import type { StatusFacts } from './facts.ts'
+import { findFaultProblems } from './faults.ts'
 import { createFinding, type ProblemFinding } from './finding.ts'
 import { findGitProblem } from './git.ts'
 import { toGrantsProblem, toOrphanedRunProblem, toReviewProblem } from './grants.ts'
@@ -30,9 +32,11 @@ import { findStrainProblems } from './strains.ts'
 import { findVolumeProblems } from './volumes.ts'
 
 export { findBackupProblems } from './backups.ts'
+export { Checks } from './checks.ts'
 export { withOwnCondition } from './conditions.ts'
 export type { BackupFacts, StatusFacts, CheckedService, CrowdedService, ShadowedData, UncoveredData } from './facts.ts'
 export type {
+  CheckedFault,
   Competitor,
   ExposedPort,
   GitFacts,
@@ -44,58 +48,81 @@ export type {
   UnreviewedGrant,
   WaitingStart,
 } from './facts.ts'
-export { formatMessage, formatProblem, toApiProblem } from './finding.ts'
+export { listProblemsWithoutManager, toFaultReports, toUnnamedFault } from './faults.ts'
+export {
+  formatMessage,
+  formatProblem,
+  takeTurns,
+  toApiProblem,
+  toNodeSubject,
+  toServiceSubject,
+  toVolumeSubject,
+} from './finding.ts'
 export { concernsHttp, sumRoutes, toRouteReports } from './http.ts'
 export { describeMaintenance, describeOpen } from './maintenance.ts'
 export { isUnfinishedJournal } from './migrations.ts'
+export { listReported } from './nodes.ts'
 export { describeExposure } from './ports.ts'
 export { formatReminder } from './reminders.ts'
-export { parseNodeReport } from './reports.ts'
+export { MAX_FAULTS, parseNodeReport } from './reports.ts'
 export { findShortage } from './space.ts'
 export { listStoppedServices } from './stops.ts'
 
 /** Returns the cluster's problems: the critical ones first. Among equals, conditions of nodes come first. */
-export function findProblems(facts: StatusFacts): readonly Problem[] {
+export function findProblems(facts: StatusFacts, checks: Checks): readonly Problem[] {
   // Without a leader, nothing updates the store, so its other facts may be wrong.
-  if (!facts.hasMajority) return [findLostMajority(facts)]
-  const { repositories = [] } = facts
-  const findings = [
-    ...findNodeProblems(facts),
-    ...facts.services.flatMap(
-      (service) => findServiceProblem(facts, withoutStoppedSlots(service)) ?? findStopProblem(facts, service) ?? [],
-    ),
-    ...(facts.crowdedServices ?? []).map((crowded) => toSpreadProblem(facts, crowded)),
-    ...findContainerProblems(facts),
-    ...findStrainProblems(facts),
-    ...findContainmentProblems(facts),
-    ...findPortProblems(facts),
-    ...(facts.takenPorts ?? []).map(toTakenPortProblem),
-    ...(facts.exceedingStacks ?? []).map(toGrantsProblem),
-    ...(facts.orphanedRuns ?? []).map(toOrphanedRunProblem),
-    ...(facts.unreviewedGrants ?? []).map(toReviewProblem),
-    ...findReleaseProblems(facts),
-    ...repositories.flatMap((repository) => findGitProblem(repository) ?? []),
-    ...findBuilderProblems(facts),
-    ...findMaintenanceProblem(facts),
-    ...findUnfinishedMoves(facts),
-    ...findOverlaps(facts),
-    ...findVolumeProblems(facts),
-    ...findBackupProblems(facts.backups),
-    ...findRouteProblems(facts),
-    ...findCertificateProblems(facts),
-    ...findKeyProblems(facts),
-    ...findRootProblems(facts),
-    ...Object.entries(facts.undelivered).map(toUndelivered),
-  ]
-  // A broken preview is normal, and must wake nobody.
-  const previews = new Set(repositories.flatMap((repository) => repository.previews))
-  const reported = findings.filter(({ subject }) => !previews.has(subject?.stack ?? ''))
-  return foldEffects(reported.map((finding) => withDate(facts, withRecentRelease(facts, finding)))).sort(
+  const findings = facts.hasMajority ? findInStore(facts, checks) : [findLostMajority(facts)]
+  const faults = findFaultProblems([...(facts.faults ?? []), ...checks.faults], facts)
+  return foldEffects([...findings, ...faults].map((finding) => withDate(facts, finding))).sort(
     (a, b) =>
       Number(b.critical) - Number(a.critical) ||
       Number(isCondition(b)) - Number(isCondition(a)) ||
       (a.id < b.id ? -1 : 1),
   )
+}
+
+/** By a name that continues "the check of". An error in one of them leaves the others intact. */
+const SECTIONS: Readonly<Record<string, (facts: StatusFacts, checks: Checks) => readonly ProblemFinding[]>> = {
+  nodes: findNodeProblems,
+  services: findServiceProblems,
+  spreading: (facts) => (facts.crowdedServices ?? []).map((crowded) => toSpreadProblem(facts, crowded)),
+  containers: findContainerProblems,
+  resources: findStrainProblems,
+  containment: findContainmentProblems,
+  ports: (facts) => [...findPortProblems(facts), ...(facts.takenPorts ?? []).map(toTakenPortProblem)],
+  grants: ({ exceedingStacks = [], orphanedRuns = [], unreviewedGrants = [] }) => [
+    ...exceedingStacks.map(toGrantsProblem),
+    ...orphanedRuns.map(toOrphanedRunProblem),
+    ...unreviewedGrants.map(toReviewProblem),
+  ],
+  releases: findReleaseProblems,
+  repositories: ({ repositories = [] }) => repositories.flatMap((repository) => findGitProblem(repository) ?? []),
+  builders: findBuilderProblems,
+  maintenance: findMaintenanceProblem,
+  migrations: findUnfinishedMoves,
+  networks: findOverlaps,
+  volumes: findVolumeProblems,
+  backups: ({ backups }) => (backups ? findBackupProblems(backups) : []),
+  routes: findRouteProblems,
+  certificates: (facts) => [...findCertificateProblems(facts), ...findRootProblems(facts)],
+  keys: findKeyProblems,
+  alerts: ({ undelivered }) => Object.entries(undelivered).map(toUndelivered),
+}
+
+function findInStore(facts: StatusFacts, checks: Checks): readonly ProblemFinding[] {
+  const findings = Object.entries(SECTIONS).flatMap(([name, find]) => checks.list(name, () => find(facts, checks)))
+  // A broken preview is normal, and must wake nobody.
+  const previews = new Set((facts.repositories ?? []).flatMap((repository) => repository.previews))
+  return findings
+    .filter(({ subject }) => !previews.has(subject?.stack ?? ''))
+    .map((finding) => checks.run('releases', () => withRecentRelease(facts, finding)) ?? finding)
+}
+
+function findServiceProblems(facts: StatusFacts, checks: Checks): readonly ProblemFinding[] {
+  return facts.services.flatMap((checked) => {
+    const find = () => findServiceProblem(facts, withoutStoppedSlots(checked)) ?? findStopProblem(facts, checked)
+    return checks.run('services', find, { type: 'service', id: checked.service.id }) ?? []
+  })
 }
 
 function withDate({ nowMs, dateMs }: StatusFacts, finding: ProblemFinding): ProblemFinding {
@@ -115,7 +142,7 @@ function toUndelivered([name, error]: readonly [string, string]): ProblemFinding
 /** Removes each finding whose cause is among the findings, and records it in its first cause. */
 function foldEffects(findings: readonly ProblemFinding[]): Problem[] {
   const byId = new Map(findings.map((finding) => [finding.id, finding]))
-  // Causes lead from routes to services to nodes, and never back.
+  // Causes lead from routes to services to nodes and faults, and never back.
   const findRoot = (finding: ProblemFinding): ProblemFinding => {
     const cause = finding.causes.map((id) => byId.get(id)).find((each) => each !== undefined && each !== finding)
     return cause === undefined ? finding : findRoot(cause)

@@ -6,6 +6,7 @@ import { CONDITIONS, findBlockingCondition } from '../causes/conditions.ts'
 import { type NetworkProblem, listNetworkProblems, HEARTBEAT_FAILURE } from '../causes/nodes.ts'
 import { explainStaleAddress, findLostAddress, listAddressCauses } from './addresses.ts'
 import { findConditionProblems, listConditionCauses } from './conditions.ts'
+import type { Checks } from './checks.ts'
 import type { StatusFacts } from './facts.ts'
 import { CLUSTER, createFinding, formatCount, toNodeReference, toNodeSubject, type ProblemFinding } from './finding.ts'
 import { explainExpiry } from './keys.ts'
@@ -17,7 +18,7 @@ export const isDown = (node: Node | undefined): boolean => node?.status?.state =
 export const formatHostname = ({ nodes }: StatusFacts, id: string): string => nodes.get(id)?.description?.hostname ?? id
 
 /** The ids of the problems that only the node's own report shows. */
-const listReported = (nodeId: string): string[] =>
+export const listReported = (nodeId: string): string[] =>
   ['disk', 'fault', 'proxy', 'containers', 'memory', ...Object.keys(CONDITIONS)].map((what) => `${what}/${nodeId}`)
 
 /**
@@ -37,21 +38,15 @@ export function findLostMajority(facts: StatusFacts): ProblemFinding {
   })
 }
 
-export function findNodeProblems(facts: StatusFacts): readonly ProblemFinding[] {
+export function findNodeProblems(facts: StatusFacts, checks: Checks): readonly ProblemFinding[] {
   const reports = new Map(facts.reports.map((report) => [report.nodeId, report]))
-  const ofNodes = [...facts.nodes.values()].flatMap((node) => [
+  const ofNodes = checks.each('node', facts.nodes.values(), (node) => [
     ...(isRebooting(facts, node) ? [] : findOutage(facts, node)),
     ...(isDown(node) ? [] : findConditionProblems(node)),
     ...(isDown(node) ? [] : findFaults(node, reports.get(node.id))),
   ])
-  return [
-    ...ofNodes,
-    ...findLostAddress(facts),
-    ...findSilence(facts),
-    ...findSilentOnlyNode(facts),
-    ...findNetworkProblem(facts),
-    ...findWeakMajority(facts),
-  ]
+  const ofCluster = [findLostAddress, findSilence, findSilentOnlyNode, findNetworkProblem, findWeakMajority]
+  return [...ofNodes, ...ofCluster.flatMap((find) => checks.list('nodes', () => find(facts)))]
 }
 
 const SHUT_DOWN = { reason: 'its machine was shut down', remedy: 'Start the machine' }

@@ -1,10 +1,13 @@
 /** Checks what a node reports about itself. */
-import { NodeReport, type StoragePlace, type Strain } from '../../../proto/gen/status.ts'
+import { NodeReport, type FaultReport, type StoragePlace, type Strain } from '../../../proto/gen/status.ts'
 
 /** A hostile worker must not fill the request to the manager. */
 const MAX_ITEMS = 100
 const MAX_GROWN = 3
 const MAX_TEXT_LENGTH = 300
+export const MAX_FAULTS = 50
+const MAX_NAME_LENGTH = 60
+const MAX_FAULT_AGE_MS = 365 * 86_400_000
 
 const toText = (value: unknown): string => (typeof value === 'string' ? value.slice(0, MAX_TEXT_LENGTH) : '')
 const toNumber = (value: unknown): number => (Number.isFinite(value) ? Math.max(0, Number(value)) : 0)
@@ -26,6 +29,8 @@ export function parseNodeReport(reply: unknown): NodeReport {
         reason: toText(reason),
       })),
     blockedTaskIds: toList(toFields(reply)['blockedTaskIds']).map(toText),
+    faults: toList(toFields(reply)['faults']).slice(0, MAX_FAULTS).map(toFields).map(toFault),
+    isPartial: toFields(reply)['isPartial'] === true,
     needsReboot: toFields(reply)['needsReboot'] === true,
     builtAtMs: toNumber(toFields(reply)['builtAtMs']),
     proxyProblem: toText(proxyProblem),
@@ -58,6 +63,23 @@ export function parseNodeReport(reply: unknown): NodeReport {
         errorsPerSecond: toNumber(errorsPerSecond),
       })),
   })
+}
+
+function toFault(fault: Readonly<Record<string, unknown>>): FaultReport {
+  const { part, objectType, objectId, error, forMs, inManager } = fault
+  // Every user sees these names, and they are parts of a problem's id. So they cannot hold a URL or a command in quotes.
+  const toName = (value: unknown): string =>
+    toText(value)
+      .replaceAll(/[^\w' -]/g, '')
+      .slice(0, MAX_NAME_LENGTH)
+  return {
+    part: toName(part),
+    objectType: toName(objectType),
+    objectId: toText(objectId),
+    error: toText(error),
+    forMs: Math.min(toNumber(forMs), MAX_FAULT_AGE_MS),
+    inManager: inManager === true,
+  }
 }
 
 function toStrain({ kind, taskId, culprit, amount, durationMs }: Readonly<Record<string, unknown>>): Strain {

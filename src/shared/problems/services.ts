@@ -17,6 +17,7 @@ import { isFinished, isUnhealthy, listRuns } from '../service-spec/process.ts'
 import { stackOf } from '../base/stack-labels.ts'
 import { listConditionCauses } from './conditions.ts'
 import type { StatusFacts, CheckedService } from './facts.ts'
+import { listFaultCauses } from './faults.ts'
 import { createFinding, describeLimitChange, formatCount, toServiceSubject, type ProblemFinding } from './finding.ts'
 import { formatHostname, isDown } from './nodes.ts'
 import { adviseOnKill } from './strains.ts'
@@ -122,7 +123,7 @@ function findFailedJob(facts: StatusFacts, { service, slots }: CheckedService): 
     return { kind: 'job-failed', critical: false, text: 'has failed', task: failed, sinceMs: toChangedMs(failed) }
   const slot = slots.find((tasks) => tasks.some(isStuck)) ?? []
   const task = slot.find(isStuck)
-  const causes = findLostNodes(facts, slot)
+  const causes = listSlotCauses(facts, slot)
   return task && { kind: 'job-failed', critical: false, text: 'cannot start', task, sinceMs: toCreatedMs(task), causes }
 }
 
@@ -144,7 +145,12 @@ function findPausedUpdate(facts: StatusFacts, { service, slots }: CheckedService
   // With start-first, the old task keeps running, so no replica is missing.
   const blocked = slots.find((tasks) => state === UpdateState.UPDATING && tasks.some(isStuck) && runs(facts, tasks))
   if (blocked === undefined || hasVolumeOperation(facts, name)) return undefined
-  return { ...paused, text: 'cannot continue its update', task: blocked.find(isStuck) }
+  return {
+    ...paused,
+    text: 'cannot continue its update',
+    task: blocked.find(isStuck),
+    causes: listFaultCauses(facts, blocked),
+  }
 }
 
 function findCrashLoop(facts: StatusFacts, { service, slots }: CheckedService): Diagnosis | undefined {
@@ -214,9 +220,9 @@ function findMissingReplicas(facts: StatusFacts, { service, slots }: CheckedServ
   const idle = slots.filter((tasks) => !runs(facts, tasks))
   const missing = idle.flatMap((tasks) => {
     const task = findObstacle(facts, tasks)
-    return task ? { task, causes: findLostNodes(facts, tasks) } : []
+    return task ? { task, causes: listSlotCauses(facts, tasks) } : []
   })
-  // The service has a problem of its own if one slot is not explained by a lost node.
+  // The service has a problem of its own if one slot is explained by neither a lost node nor a fault.
   const first = missing.find(({ causes }) => causes.length === 0) ?? missing[0]
   if (first === undefined) return undefined
   if (first.causes.length === 0 && hasVolumeOperation(facts, toServiceSubject(service).name)) return undefined
@@ -257,6 +263,10 @@ function findObstacle({ nodes, nowMs }: StatusFacts, tasks: Slot): Task | undefi
   // A command that has succeeded waits for its restart delay.
   if (isRestarting(current) && (current.spec?.restart?.delayNs ?? 0) > 0) return undefined
   return nowMs - Math.max(toCreatedMs(current), current.startAfterMs, sinceMs) > SLOW_START_MS ? current : undefined
+}
+
+function listSlotCauses(facts: StatusFacts, tasks: Slot): readonly string[] {
+  return [...findLostNodes(facts, tasks), ...listFaultCauses(facts, tasks)]
 }
 
 /** Returns the problems of the nodes whose loss explains that the slot waits: it has its data there, or ran there. */

@@ -6,6 +6,7 @@ import { RestartCondition, type Service, type Task } from '../../../proto/gen/ob
 import type { ProblemList } from '../../../proto/gen/status.ts'
 import { findStopOrder, isStoppedTask, toSlotKey } from '../service-spec/stops.ts'
 import type { CheckedService, StatusFacts, WaitingStart } from './facts.ts'
+import { listFaultCauses } from './faults.ts'
 import { createFinding, toServiceSubject, type ProblemFinding } from './finding.ts'
 import { formatHostname } from './nodes.ts'
 import { isOut } from './services.ts'
@@ -66,7 +67,10 @@ function findWaitingStart(facts: StatusFacts, { service, slots }: CheckedService
     message: `Service ${subject.name} has not started yet: ${reason}`,
     reason,
     advice: awaited === '' ? look : `${look}; ${withoutWait}`,
-    causes: listBlockers(waiting, waitingStarts).map(({ id }) => `service/${id}`),
+    causes: [
+      ...listBlockers(waiting, waitingStarts).map(({ id }) => `service/${id}`),
+      ...slots.flatMap((tasks) => listFaultCauses(facts, tasks)),
+    ],
   })
 }
 

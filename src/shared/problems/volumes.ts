@@ -3,16 +3,18 @@ import { NodeAvailability, type Task, type Volume } from '../../../proto/gen/obj
 import type { NodeReport } from '../../../proto/gen/status.ts'
 import { formatStrayData, NO_FAILOVER } from '../volumes/volume-notices.ts'
 import { SHARED_LABEL } from '../service-spec/databases.ts'
+import type { Checks } from './checks.ts'
 import { listConditionCauses } from './conditions.ts'
 import type { StatusFacts } from './facts.ts'
 import { createFinding, formatCount, toServiceSubject, toVolumeSubject, type ProblemFinding } from './finding.ts'
 
 const DAY_MS = 24 * 3_600_000
 
-export function findVolumeProblems(facts: StatusFacts): readonly ProblemFinding[] {
-  const ofVolumes = facts.volumes
-    .filter(({ needed, removing, operation }) => needed && !removing && operation === undefined)
-    .flatMap((volume) => findVolumeProblem(facts, volume) ?? [])
+export function findVolumeProblems(facts: StatusFacts, checks: Checks): readonly ProblemFinding[] {
+  const inUse = facts.volumes.filter(
+    ({ needed, removing, operation }) => needed && !removing && operation === undefined,
+  )
+  const ofVolumes = checks.each('volume', inUse, (volume) => [findVolumeProblem(facts, volume) ?? []].flat())
   return [
     ...ofVolumes,
     ...facts.sharingServers.flatMap((tasks) => toSharedDatabase(facts, tasks)),

@@ -3,6 +3,8 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { NodeAvailability, NodeState, TaskState, type Task } from '../../../proto/gen/objects.ts'
 import { ProblemsRequest } from '../../../proto/gen/status.ts'
+import { Faults } from '../../../src/shared/base/faults.ts'
+import { silentLogger } from '../../../src/shared/base/logger.ts'
 import { createStatusHandlers } from '../../../src/manager/control/status.ts'
 import { forecastNodes } from '../../../src/manager/forecast/index.ts'
 import type { ReadView } from '../../../src/manager/store/index.ts'
@@ -43,7 +45,10 @@ const toNames = (tasks: readonly Task[]) => new Set(tasks.map(({ serviceAnnotati
 function readStatus({ store, clock }: MovesRun, random: Random) {
   const leader = { nodeId: 'n5', raftId: 0, voter: true, reachable: true }
   const raft = { status: () => ({ members: [leader], raftId: 0, leader }) }
-  return createStatusHandlers({ store, clock, random, raft: raft as never }).getProblems(ProblemsRequest.create())
+  const faults = new Faults({ clock, logger: silentLogger })
+  return createStatusHandlers({ store, clock, random, faults, raft: raft as never }).getProblems(
+    ProblemsRequest.create(),
+  )
 }
 
 /** Checks every second that status names exactly the nodes that are not empty. Returns the problems that it showed. */

@@ -9,6 +9,7 @@ export const ProblemKind = z.enum([
   'node-down',
   'node-fault',
   'node-condition',
+  'internal-fault',
   'network',
   'subnet-overlap',
   'disk-full',

@@ -4,6 +4,8 @@ import { UpdateBackupsRequest } from '../../../../proto/gen/backup.ts'
 import { AlertTarget, MountType, Replication, Task, TaskState } from '../../../../proto/gen/objects.ts'
 import { systemRandom } from '../../../../src/shared/base/ids.ts'
 import { backupHandlers, checkBackupLabels } from '../../../../src/manager/backup/index.ts'
+import { Faults } from '../../../../src/shared/base/faults.ts'
+import { silentLogger } from '../../../../src/shared/base/logger.ts'
 import { createStatusHandlers } from '../../../../src/manager/control/status.ts'
 import { createStore } from '../../../../src/manager/store/index.ts'
 import { MemoryProposer } from '../../../kit/memory-proposer.ts'
@@ -253,7 +255,8 @@ for (const [labels, message] of [
 test('a restored cluster sends alerts, but calls no heartbeat until it has taken over', async () => {
   const { store, clock, update } = await scene([], [])
   const raft = { status: () => assert.fail('the targets do not depend on Raft') }
-  const alerts = createStatusHandlers({ store, clock, raft, random: systemRandom })
+  const faults = new Faults({ clock, logger: silentLogger })
+  const alerts = createStatusHandlers({ store, clock, faults, raft, random: systemRandom })
   for (const format of ['heartbeat', 'slack']) await alerts.addAlertTarget(AlertTarget.fromPartial({ format }))
   const active = async (): Promise<string[]> => (await alerts.peekAlertSettings()).targets.map(({ format }) => format)
   await store.update((view) => {

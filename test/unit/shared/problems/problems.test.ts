@@ -2,25 +2,11 @@
 import assert from 'node:assert/strict'
 import { X509Certificate } from 'node:crypto'
 import { test } from 'node:test'
-import {
-  Cluster,
-  Network,
-  Node,
-  NodeAvailability,
-  NodeState,
-  Service,
-  StoredUser,
-  Release,
-  ReleaseState,
-} from '../../../../proto/gen/objects.ts'
-import { Task, TaskState, UpdateState, Volume, type DeepPartial } from '../../../../proto/gen/objects.ts'
-import { BackupSettings, CertificateState, type Maintenance } from '../../../../proto/gen/objects.ts'
-import { ProblemsRequest, type Problem } from '../../../../proto/gen/status.ts'
+import { BackupSettings, CertificateState, NodeAvailability, ReleaseState } from '../../../../proto/gen/objects.ts'
+import { StoredUser, TaskState, UpdateState } from '../../../../proto/gen/objects.ts'
 import { toVisibleProblem } from '../../../../src/api/routes/status.ts'
 import { systemRandom } from '../../../../src/shared/base/ids.ts'
-import { STACK_LABEL } from '../../../../src/shared/base/stack-labels.ts'
 import { createRoot } from '../../../../src/manager/ca/authority.ts'
-import { createStatusHandlers } from '../../../../src/manager/control/index.ts'
 import { BackupItem } from '../../../../proto/gen/backup.ts'
 import { findBackupProblems } from '../../../../src/shared/problems/backups.ts'
 import { findCertificateProblems } from '../../../../src/shared/problems/http.ts'
@@ -32,88 +18,8 @@ import {
   toRouteReports,
   type StatusFacts,
 } from '../../../../src/shared/problems/index.ts'
-import { ManualClock, memoryStore } from '../../manager/control/cluster.ts'
-
-interface Scene {
-  /** Changes to the ready nodes m1, m2, m3 and w1. */
-  readonly nodes?: Readonly<Record<string, DeepPartial<Node>>>
-  readonly managers?: readonly string[]
-  readonly unreachable?: readonly string[]
-  readonly hasLeader?: boolean
-  readonly services?: readonly Service[]
-  /** Of the service `web`, unless they name another. The oldest first. */
-  readonly tasks?: readonly TaskSketch[]
-  readonly networks?: readonly DeepPartial<Network>[]
-  readonly volumes?: readonly DeepPartial<Volume>[]
-  readonly release?: DeepPartial<Release>
-  readonly maintenance?: DeepPartial<Maintenance>
-  readonly request?: DeepPartial<ProblemsRequest>
-  /** Time since the last task was created. */
-  readonly laterMs?: number
-}
-
-type TaskSketch = DeepPartial<Task> & {
-  readonly state: TaskState
-  readonly error?: string
-  readonly cause?: { readonly code: string }
-}
-
-const DOWN = { status: { state: NodeState.DOWN } }
-const running: TaskSketch = { state: TaskState.RUNNING }
-const starting: TaskSketch = { state: TaskState.PREPARING }
-const failed: TaskSketch = { state: TaskState.FAILED, error: 'task: non-zero exit (3)' }
-const completed: TaskSketch = { state: TaskState.COMPLETE }
-const unplaced: TaskSketch = { state: TaskState.PENDING, nodeId: '', error: 'no suitable node (insufficient memory)' }
-const lost: TaskSketch = { state: TaskState.RUNNING, desiredState: TaskState.SHUTDOWN }
-const JOB = { $case: 'replicatedJob', value: { totalCompletions: 1 } } as const
-
-function service(name: string, fields: DeepPartial<Service> = {}, replicas = 1): Service {
-  const annotations = { name, labels: { [STACK_LABEL]: name } }
-  const mode = { mode: { $case: 'replicated', value: { replicas } } } as const
-  return Service.fromPartial({ id: name, ...fields, spec: { annotations, mode, ...fields.spec } })
-}
-
-async function findProblems(scene: Scene): Promise<readonly Problem[]> {
-  const { managers = ['m1', 'm2', 'm3'], services = [service('web')], tasks = [running] } = scene
-  const clock = new ManualClock()
-  const store = memoryStore(clock)
-  await store.update((view) => {
-    const maintenance = scene.maintenance && {
-      changedAtMs: store.clock.wallMs(),
-      timeoutMs: 60_000,
-      ...scene.maintenance,
-    }
-    view.create('cluster', Cluster.fromPartial({ id: 'c', http: { enabled: true }, maintenance }))
-    for (const id of ['m1', 'm2', 'm3', 'w1']) {
-      const { description, ...changes } = scene.nodes?.[id] ?? {}
-      const ready = { id, spec: {}, status: { state: NodeState.READY }, description: { hostname: id, ...description } }
-      view.create('node', Node.fromPartial({ ...ready, ...changes }))
-    }
-    for (const each of services) view.create('service', each)
-    if (scene.release) view.create('release', Release.fromPartial({ id: 'web/2', stack: 'web', ...scene.release }))
-    for (const each of scene.networks ?? [])
-      view.create(
-        'network',
-        Network.fromPartial({ id: 'n', vni: 1, ipam: { configs: [{ subnet: '10.0.3.0/24' }] }, ...each }),
-      )
-    for (const each of scene.volumes ?? [])
-      view.create('volume', Volume.fromPartial({ id: 'v', name: 'data', nodeId: 'w1', hostname: 'w1', ...each }))
-  })
-  for (const [index, { state, error = '', cause, ...fields }] of tasks.entries()) {
-    clock.advance(5_000)
-    const desiredState = state > TaskState.RUNNING ? TaskState.SHUTDOWN : TaskState.RUNNING
-    const status = { state, error, cause, message: 'preparing', appliedAtMs: store.clock.wallMs() + 1_000 }
-    const task = { id: `t${index}`, serviceId: 'web', slot: 1, nodeId: 'w1', desiredState, status, ...fields }
-    await store.update((view) => view.create('task', Task.fromPartial(task)))
-  }
-  clock.advance(scene.laterMs ?? 2_000)
-  const members = managers.map((nodeId, raftId) => {
-    return { nodeId, raftId, voter: true, reachable: !scene.unreachable?.includes(nodeId) }
-  })
-  const raft = { status: () => ({ members, raftId: 0, leader: scene.hasLeader === false ? undefined : members[0] }) }
-  const handlers = createStatusHandlers({ store, clock, random: systemRandom, raft: raft as never })
-  return (await handlers.getProblems(ProblemsRequest.fromPartial(scene.request ?? {}))).problems
-}
+import { completed, DOWN, failed, findProblems, JOB, lost, running, service, starting, unplaced } from './scene.ts'
+import type { Scene } from './scene.ts'
 
 const claims = [{ serviceName: 'web', slots: [1] }]
 const route = (errorsPerSecond: number) => ({ id: 'web/site', requestsPerSecond: 10, errorsPerSecond })
