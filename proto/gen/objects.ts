@@ -1782,6 +1782,7 @@ export interface TaskStatus {
   readonly ports: readonly PortConfig[];
   /** The node that reported the status. "" for most states that a manager sets. */
   readonly appliedBy: string;
+  /** When the task entered this state, run or cause, by the store's clock. A repeated report does not change it. */
   readonly appliedAtMs: number;
   /** What `error` means. Absent before feature level 8, so read it with `findTaskCause`. */
   readonly cause?:
@@ -2053,6 +2054,13 @@ export interface Task {
   /** It is about to move, so its node reports `TaskLinks.sockets`. They become its successor's `awaited_sockets`. */
   readonly reportsSockets?:
     | boolean
+    | undefined;
+  /**
+   * When its desired state last rose above COMPLETE. Its slot waits for its exit only for a limited time after that.
+   * Version 0.6.0 drops it, and the wait then counts from the task's last change.
+   */
+  readonly stoppingSinceMs?:
+    | number
     | undefined;
   /** The task of the same slot that this one replaces. Absent before feature level 9. */
   readonly predecessor?:
@@ -14856,6 +14864,7 @@ function createBaseTask(): Task {
     unreadySinceMs: undefined,
     hadNoNode: undefined,
     reportsSockets: undefined,
+    stoppingSinceMs: undefined,
     predecessor: undefined,
     oneOff: undefined,
   };
@@ -15006,6 +15015,9 @@ export const Task = {
     }
     if (message.reportsSockets !== undefined) {
       writer.uint32(4496).bool(message.reportsSockets);
+    }
+    if (message.stoppingSinceMs !== undefined) {
+      writer.uint32(4568).int64(message.stoppingSinceMs);
     }
     if (message.predecessor !== undefined) {
       Task_Predecessor.encode(message.predecessor, writer.uint32(1362).fork()).ldelim();
@@ -15359,6 +15371,13 @@ export const Task = {
 
           message.reportsSockets = reader.bool();
           continue;
+        case 571:
+          if (tag !== 4568) {
+            break;
+          }
+
+          message.stoppingSinceMs = safeInteger(reader.int64() as unknown as number);
+          continue;
         case 170:
           if (tag !== 1362) {
             break;
@@ -15456,6 +15475,7 @@ export const Task = {
     message.unreadySinceMs = object.unreadySinceMs ?? undefined;
     message.hadNoNode = object.hadNoNode ?? undefined;
     message.reportsSockets = object.reportsSockets ?? undefined;
+    message.stoppingSinceMs = object.stoppingSinceMs ?? undefined;
     message.predecessor = (object.predecessor !== undefined && object.predecessor !== null)
       ? Task_Predecessor.fromPartial(object.predecessor)
       : undefined;

@@ -71,6 +71,8 @@ export class SimWorker {
   ignoresStopSignals = false
   /** The shortest time that the preparation of a task takes. */
   prepareMs = 20
+  /** The shortest time that the start of a container takes. */
+  startMs = 10
   /** How long it takes to notice that a task has ended. */
   exitReportMs = 0
   /** How many of the next inspections of a container fail. */
@@ -186,7 +188,7 @@ export class SimWorker {
             ),
           start: (signal) =>
             guard(() =>
-              sleep(clock, 10 + random.below(100), signal).then(() =>
+              sleep(clock, this.startMs + random.below(100), signal).then(() =>
                 guard(() => {
                   this.startedTasks.set(id, task())
                   onStart(this, id)

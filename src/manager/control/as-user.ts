@@ -168,6 +168,7 @@ const guardedView = (view: WriteView, images: readonly string[]): WriteView => (
 /** Returns the methods that write, and the complete lists in which handlers look for conflicts. */
 function toCheckedWrites(view: WriteView, authorize: (write: StoreWrite) => void) {
   return {
+    nowMs: view.nowMs,
     list: (kind) => view.list(kind),
     byKey: (index, key) => view.byKey(index, key),
     tasks: (query) => view.tasks(query),

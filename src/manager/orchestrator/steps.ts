@@ -10,7 +10,7 @@ import {
 import type { TaskCause } from '../../shared/causes/tasks.ts'
 import type { WriteView } from '../store/index.ts'
 import { preventRevokedStart } from '../task-rules/grants.ts'
-import { isServing } from '../task-rules/task-life.ts'
+import { isServing, withDesiredState } from '../task-rules/task-life.ts'
 import { withStopOrder } from '../task-rules/stops.ts'
 import { writeService } from '../service-versions.ts'
 import { afterRollback, hadFinishedBefore } from '../task-rules/ended.ts'
@@ -89,7 +89,7 @@ const EXECUTORS: Executors = {
   desire(view, { taskId, state }) {
     changeTask(view, taskId, (task) => {
       if (task.desiredState === state) return task
-      const changed = { ...task, desiredState: state }
+      const changed = withDesiredState(task, state, view.nowMs)
       return task.stop === undefined ? changed : { ...changed, handover: undefined }
     })
   },
@@ -102,7 +102,10 @@ const EXECUTORS: Executors = {
     }))
   },
   displace(view, { taskId }) {
-    changeTask(view, taskId, (task) => ({ ...task, desiredState: TaskState.SHUTDOWN, isDisplaced: true }))
+    changeTask(view, taskId, (task) => ({
+      ...withDesiredState(task, TaskState.SHUTDOWN, view.nowMs),
+      isDisplaced: true,
+    }))
   },
   drain(view, { taskId, to, nowMs }) {
     changeTask(view, taskId, (task) => ({

@@ -105,6 +105,8 @@ export interface ReadView {
 }
 
 export interface WriteView extends ReadView {
+  /** The time that the transaction's changes get, by the store's clock. */
+  readonly nowMs: number
   /**
    * Creates an object.
    *

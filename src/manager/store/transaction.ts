@@ -72,6 +72,10 @@ export class Overlay implements WriteView {
     return this.#tables.index
   }
 
+  get nowMs(): number {
+    return this.#nowMs
+  }
+
   // Transactions.
 
   /** Returns the objects that the current transaction has changed, each once. */

@@ -11,7 +11,7 @@ import { hasCode } from '../../shared/base/errors.ts'
 import { ownerOf } from '../../shared/base/stack-labels.ts'
 import type { ReadView, WriteView } from '../store/index.ts'
 import { findGraceMs } from './stop-timeout.ts'
-import { shouldRun } from './task-life.ts'
+import { shouldRun, withDesiredState } from './task-life.ts'
 
 /** Replaces the grace period, which a deployer has chosen and can make last an hour. */
 const REVOKED_GRACE_SECONDS = 10
@@ -86,8 +86,7 @@ export function stopExceedingService(view: WriteView, service: Service, user = '
 export function replaceExceedingTask(view: WriteView, task: Task): void {
   const isRemoved = (task.draining ? task.drainTo : task.desiredState) === TaskState.REMOVE
   view.update('task', {
-    ...task,
-    desiredState: isRemoved ? TaskState.REMOVE : TaskState.SHUTDOWN,
+    ...withDesiredState(task, isRemoved ? TaskState.REMOVE : TaskState.SHUTDOWN, view.nowMs),
     draining: false,
     handover: undefined,
     stop: task.stop && { ...task.stop, timeoutSeconds: REVOKED_GRACE_SECONDS },

@@ -47,6 +47,7 @@ export function maybeRevive(view: WriteView, task: Task): boolean {
     earlierDatabase: findEarlierDatabase(view, task),
     handover: undefined,
     isRevivable: undefined,
+    stoppingSinceMs: undefined,
     needsConfirmation: undefined,
   })
   return true

@@ -120,6 +120,17 @@ export function isDrained(node: Node | undefined): boolean {
   return node?.spec?.availability === NodeAvailability.DRAIN
 }
 
+/** Returns the task with another desired state, and with the time of the first order to stop. */
+export function withDesiredState(task: Task, desiredState: TaskState, nowMs: number): Task {
+  const beginsToStop = task.desiredState <= TaskState.COMPLETE && desiredState > TaskState.COMPLETE
+  return { ...task, desiredState, ...(beginsToStop && { stoppingSinceMs: nowMs }) }
+}
+
+/** Returns when a task was told to stop. If version 0.6.0 did that, only the task's last change is known. */
+export function stoppingSinceMsOf(task: Task): number {
+  return task.stoppingSinceMs ?? task.meta?.updatedAtMs ?? 0
+}
+
 export function createdAtMs(task: Task): number {
   return task.meta?.createdAtMs ?? 0
 }

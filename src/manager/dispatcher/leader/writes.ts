@@ -11,6 +11,7 @@ import {
   type ProcessStatus,
 } from '../../../../proto/gen/objects.ts'
 import { BOOT_IDS_LEVEL, SHUTDOWNS_LEVEL } from '../../../shared/base/feature-level.ts'
+import { findTaskCause } from '../../../shared/causes/tasks.ts'
 import { compareStatuses, isFinal } from '../../../shared/service-spec/process.ts'
 import { recordLocalOrder } from '../../task-rules/stops.ts'
 import { isDead, shouldRun } from '../../task-rules/task-life.ts'
@@ -64,13 +65,29 @@ function mergeStatus(view: WriteView, task: Task, status: TaskStatus, nowMs: num
     return 'written'
   }
   const isRevivable = isFinal(status) && !isDead(task) && shouldRun(task)
+  const appliedAtMs = current !== undefined && isRepetition(task, status) ? current.appliedAtMs : nowMs
   view.update('task', {
     ...task,
     ...(isRevivable && { isRevivable }),
     unreadySinceMs: findUnreadySinceMs(task, status.state, nowMs),
-    status: { ...status, ...(links && { links }), ...(process && { process }), appliedBy: nodeId, appliedAtMs: nowMs },
+    status: { ...status, ...(links && { links }), ...(process && { process }), appliedBy: nodeId, appliedAtMs },
   })
   return 'written'
+}
+
+/**
+ * Returns true if the report describes the same situation as the stored status, whatever its details are. Many
+ * deadlines count from the time of a status, so such a report must keep that time. A task ends only once.
+ */
+function isRepetition(task: Task, reported: TaskStatus): boolean {
+  if (isDead(task)) return true
+  const current = task.status
+  return (
+    reported.state === current?.state &&
+    reported.process?.runId === current.process?.runId &&
+    reported.process?.restarts === current.process?.restarts &&
+    findTaskCause(reported)?.code === findTaskCause(current)?.code
+  )
 }
 
 /** Adds the times at which the leader has first seen the phase and each exit. A node's own clock may be wrong. */

@@ -3,7 +3,7 @@ import { TaskState, type Task } from '../../../../proto/gen/objects.ts'
 import { findBlockingCondition } from '../../../shared/causes/conditions.ts'
 import { READY_TIMEOUT_MS } from '../../task-rules/departure.ts'
 import { OLD_TASK_WAIT_MS } from '../../task-rules/restart.ts'
-import { createdAtMs, isLost, mayRun, shouldRun, stateOf } from '../../task-rules/task-life.ts'
+import { createdAtMs, isLost, mayRun, shouldRun, stateOf, stoppingSinceMsOf } from '../../task-rules/task-life.ts'
 import type { SlotInput } from './contract.ts'
 
 /** Returns true if the task may still run on a reachable node, so that a stop-first successor must not start. */
@@ -20,11 +20,11 @@ export function isInTheWay(task: Task, input: SlotInput): boolean {
 
 /**
  * Returns when to stop waiting for a task's exit; Infinity until it has been told to stop. Its node has killed it long
- * before that. The time of the order is not stored, so the wait counts from the task's last change.
+ * before that. The wait counts from the order, so no report of that node prolongs it.
  */
 export function findExitDeadlineMs(task: Task, { graceMsOf }: SlotInput): number {
   if (task.desiredState <= TaskState.COMPLETE) return Infinity
-  return (task.meta?.updatedAtMs ?? 0) + graceMsOf(task) + OLD_TASK_WAIT_MS
+  return stoppingSinceMsOf(task) + graceMsOf(task) + OLD_TASK_WAIT_MS
 }
 
 /**
@@ -39,9 +39,10 @@ export function findReadyDeadlineMs(task: Task, input: SlotInput): number {
   const stopped = input.tasks.filter((each) => !shouldRun(each))
   const stopping = stopped.filter((each) => isInTheWay(each, input))
   if (stopping.length > 0) return Math.max(...stopping.map((each) => findExitDeadlineMs(each, input)))
+  // An exit that is reported after its deadline has not kept this task from starting.
   const exitsMs = stopped
     .filter((each) => stateOf(each) === TaskState.SHUTDOWN)
-    .map(({ status }) => status?.appliedAtMs ?? 0)
+    .map((each) => Math.min(each.status?.appliedAtMs ?? 0, findExitDeadlineMs(each, input)))
   return Math.max(unreadySinceMs, ...exitsMs) + READY_TIMEOUT_MS
 }
 

@@ -7,7 +7,7 @@ import { findTaskCause } from '../../../../shared/causes/tasks.ts'
 import { endImages } from '../../images/index.ts'
 import { checkUnused } from '../../../control/networks.ts'
 import { shorten } from '../../../history/changes.ts'
-import { createdAtMs, isLost, shouldRun, mayRun, stateOf } from '../../../task-rules/task-life.ts'
+import { createdAtMs, isLost, shouldRun, mayRun, stateOf, stoppingSinceMsOf } from '../../../task-rules/task-life.ts'
 import { isPaused } from '../../../task-rules/update-status.ts'
 import { removeService } from '../../../service-versions.ts'
 import { listOneOffTasks } from '../../../service-state.ts'
@@ -366,7 +366,7 @@ const isStopping = ({ view, nowMs }: Run, task: Task): boolean =>
   mayRun(task) &&
   !shouldRun(task) &&
   !isLost(view.get('node', task.nodeId)) &&
-  nowMs - (task.meta?.updatedAtMs ?? 0) < STOP_LIMIT_MS
+  nowMs - stoppingSinceMsOf(task) < STOP_LIMIT_MS
 
 function fail(run: Run, step: ReleaseStep, why: string): void {
   run.end(step, StepState.FAILED)
