@@ -9,7 +9,7 @@ import type { Service, Task } from '../../proto/gen/objects.ts'
 import { findTaskContainment } from '../shared/access/index.ts'
 import { listOwned } from './stack-index.ts'
 import { nextSpecVersion } from './service-state.ts'
-import { batch, type ReadView, type Store, type WriteView } from './store/index.ts'
+import { updateEach, type ReadView, type Store, type WriteView } from './store/index.ts'
 import { withChosenOrder } from './task-rules/start-first.ts'
 import { shouldRun } from './task-rules/task-life.ts'
 
@@ -42,10 +42,7 @@ export function markOutdatedServices(view: WriteView, stack: string): void {
 /** Starts the update of each listed service. Calls may overlap: no service is updated twice. */
 export async function updateOutdatedServices(store: Store, stack: string, signal?: AbortSignal): Promise<void> {
   const ids = store.view((view) => view.get('stackSettings', stack)?.outdatedServiceIds ?? [])
-  await batch(store, ids, (view, id) => updateIfListed(view, stack, id), {
-    changesPerItem: 2,
-    ...(signal && { signal }),
-  })
+  await updateEach(store, ids, (view, id) => updateIfListed(view, stack, id), signal)
 }
 
 function updateIfListed(view: WriteView, stack: string, serviceId: string): void {

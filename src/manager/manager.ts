@@ -61,7 +61,7 @@ import {
 } from './rpc/index.ts'
 import type { NodeRoleName } from '../shared/peer/identity.ts'
 import { createScheduler } from './scheduler/index.ts'
-import { createStore, type LeaderLoop, type Store, type WriteView } from './store/index.ts'
+import { createStore, type LeaderLoop, type Proposer, type Store, type WriteView } from './store/index.ts'
 import { abortOperation } from './volumes/index.ts'
 import { VolumeLoop } from './volumes/loop.ts'
 import { createReportHandlers } from './volumes/reports.ts'
@@ -165,7 +165,8 @@ class ComposedManager implements Manager {
     const { clock, random, logger, credentials } = components
     this.faults = faultsOf({ clock, logger })
     // Store and Raft depend on each other. Neither is used before both exist.
-    const store = createStore({ clock, proposer: { propose: (data, signal) => this.raft.propose(data, signal) } })
+    const proposer: Proposer = { propose: (data, signal) => this.raft.propose(data, signal) }
+    const store = createStore({ clock, proposer, faults: this.faults })
     this.store = store
     this.raft = components.createRaft(createStateMachine(store), components.events)
     this.leadership = createLeadership(this.raft)
@@ -189,7 +190,7 @@ class ComposedManager implements Manager {
       { store, clock, random, logger, credentials, sessions: this.dispatcher.logs, connect: components.connectLogs },
       options,
     )
-    this.#history = new HistoryRecorder({ store, clock, logger, usage: this.dispatcher.usage }, options.nodeId)
+    this.#history = new HistoryRecorder({ store, clock, usage: this.dispatcher.usage }, options.nodeId)
     this.#tagQueries = new TagQueries(clock)
     this.#pageQueries = new PageQueries(clock)
     this.#ipamQueries = new IpamQueries(clock)

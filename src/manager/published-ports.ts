@@ -4,7 +4,7 @@
  * A spec only asks for a port. A service has the port once the allocator has written it into the service's endpoint.
  */
 import { PublishMode, type PortConfig, type Service } from '../../proto/gen/objects.ts'
-import type { ReadView, StoreIndex } from './store/contract.ts'
+import { defineIndex, type ReadView } from './store/index.ts'
 
 type Port = Pick<PortConfig, 'protocol' | 'publishedPort'>
 
@@ -13,14 +13,11 @@ export const toPortKey = ({ protocol, publishedPort }: Port): string => `${proto
 /** A transaction asks for the keys of its changed services at every lookup, and a service may have thousands. */
 const keysByService = new WeakMap<Service, readonly string[]>()
 
-const SERVICES_BY_PORT: StoreIndex<'service'> = {
-  kind: 'service',
-  keysOf(service) {
-    const keys = keysByService.get(service) ?? publishedBy(service).map(toPortKey)
-    keysByService.set(service, keys)
-    return keys
-  },
-}
+const SERVICES_BY_PORT = defineIndex('service', (service) => {
+  const keys = keysByService.get(service) ?? publishedBy(service).map(toPortKey)
+  keysByService.set(service, keys)
+  return keys
+})
 
 /** Returns the fixed ports of the service's spec, and its allocated ports. */
 export function publishedBy({ spec, endpoint }: Service): readonly PortConfig[] {

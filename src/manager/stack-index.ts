@@ -1,12 +1,12 @@
 /** Finds the objects of one stack without reading the objects of other stacks. */
 import type { Service } from '../../proto/gen/objects.ts'
 import { ownerOf, STACK_LABEL } from '../shared/base/stack-labels.ts'
-import type { ObjectKinds, ReadView, StoreIndex } from './store/contract.ts'
+import { defineIndex, type ObjectKinds, type ReadView, type StoreIndex } from './store/index.ts'
 
 type OwnedKind = 'service' | 'network' | 'secret' | 'config'
 
 function createOwnerIndex<K extends OwnedKind>(kind: K): StoreIndex<K> {
-  return { kind, keysOf: ({ spec }) => [ownerOf(spec?.annotations?.labels)] }
+  return defineIndex(kind, ({ spec }) => [ownerOf(spec?.annotations?.labels)])
 }
 
 const BY_OWNER: { readonly [K in OwnedKind]: StoreIndex<K> } = {
@@ -16,10 +16,7 @@ const BY_OWNER: { readonly [K in OwnedKind]: StoreIndex<K> } = {
   config: createOwnerIndex('config'),
 }
 
-const SERVICES_BY_STACK: StoreIndex<'service'> = {
-  kind: 'service',
-  keysOf: ({ spec }) => [spec?.annotations?.labels[STACK_LABEL] ?? ''],
-}
+const SERVICES_BY_STACK = defineIndex('service', ({ spec }) => [spec?.annotations?.labels[STACK_LABEL] ?? ''])
 
 /** Returns the objects of a stack, including those that its deployers have created outside a stack file. */
 export function listOwned<K extends OwnedKind>(view: ReadView, kind: K, stack: string): readonly ObjectKinds[K][] {

@@ -13,7 +13,7 @@ import { systemClock } from '../../src/shared/base/clock.ts'
 import { seededRandom } from '../../src/shared/base/random.ts'
 import { newTask } from '../../src/manager/orchestrator/task-factory.ts'
 import { createScheduler } from '../../src/manager/scheduler/index.ts'
-import { batch, createStore, type ReadView, type Store } from '../../src/manager/store/index.ts'
+import { updateEach, createStore, type ReadView, type Store } from '../../src/manager/store/index.ts'
 import { Cluster, Node, NodeState, Service, TaskState, type Task, type TaskStatus } from '../../proto/gen/objects.ts'
 
 interface Shape {
@@ -178,9 +178,9 @@ async function measure(shape: Shape): Promise<Measured> {
     view.create('cluster', Cluster.fromPartial({ id: 'c', spec: { schedulerStrategy: shape.strategy } })),
   )
   const numbers = (count: number): number[] => Array.from({ length: count }, (_, number) => number)
-  await batch(store, numbers(shape.nodes), (view, number) => view.create('node', makeNode(number)))
-  await batch(store, numbers(shape.services), (view, number) => view.create('service', makeService(number, shape)))
-  await batch(store, numbers(shape.tasks), (view, number) => view.create('task', makeTask(view, number, shape)))
+  await updateEach(store, numbers(shape.nodes), (view, number) => view.create('node', makeNode(number)))
+  await updateEach(store, numbers(shape.services), (view, number) => view.create('service', makeService(number, shape)))
+  await updateEach(store, numbers(shape.tasks), (view, number) => view.create('task', makeTask(view, number, shape)))
   const all = assigned(store, shape.tasks)
   const start = performance.now()
   const cpuStart = process.cpuUsage()

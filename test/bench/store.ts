@@ -8,7 +8,7 @@
 import { Node, Service, Task } from '../../proto/gen/objects.ts'
 import { systemClock } from '../../src/shared/base/clock.ts'
 import { newClusterObjectId } from '../../src/shared/base/ids.ts'
-import { batch, createStore, type Store } from '../../src/manager/store/index.ts'
+import { updateEach, createStore, type Store } from '../../src/manager/store/index.ts'
 import { MemoryProposer } from '../kit/memory-proposer.ts'
 
 interface Row {
@@ -63,11 +63,11 @@ async function benchNodes(store: Store): Promise<void> {
     Node.fromPartial({ id: newClusterObjectId(), spec: { annotations: { name: `n${String(at)}` } } }),
   )
   const createMs = await timed(async () => {
-    await batch(store, nodes, (view, node) => view.create('node', node))
+    await updateEach(store, nodes, (view, node) => view.create('node', node))
   })
   record('create a node, 200 per transaction', (createMs / NODES) * 1000, 'µs', 16)
   const updateMs = await timed(async () => {
-    await batch(store, nodes, (view, { id }) => {
+    await updateEach(store, nodes, (view, { id }) => {
       const node = view.get('node', id)
       if (node !== undefined)
         view.update('node', { ...node, status: { state: 2, message: '', address: '10.0.0.1', restartGraceMs: 0 } })
@@ -118,7 +118,7 @@ async function benchTasks(store: Store): Promise<void> {
   const stored = store.view((view) => view.get('service', service.id))
   const slots = Array.from({ length: TASKS }, (_, at) => at + 1)
   const createMs = await timed(async () => {
-    await batch(store, slots, (view, slot) => {
+    await updateEach(store, slots, (view, slot) => {
       const id = newClusterObjectId()
       const task = Task.fromPartial({
         id,

@@ -47,12 +47,10 @@ class AcmeLoop extends RoundLoop {
   }
 
   protected follow(): readonly Cleanup[] {
-    const { store } = this.#components
-    return [
-      store.onCommit(({ changes }) => {
-        if (store.view((view) => view.cluster()?.http) && changes.some(affectsPlan)) this.wakeWithin(GATHER_MS)
-      }),
-    ]
+    this.onChange((change, view) => {
+      if (affectsPlan(change) && view.cluster()?.http) this.wakeWithin(GATHER_MS)
+    })
+    return []
   }
 
   protected async round(): Promise<void> {

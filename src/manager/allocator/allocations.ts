@@ -60,6 +60,8 @@ export class Allocations {
   /** Subnets (CIDR) of removed networks on which tasks still have addresses, because they have not stopped yet. */
   readonly #lingering = new Map<string, Set<string>>()
   #nextPort = FIRST_DYNAMIC_PORT
+  /** Set during `noteAssigned`. */
+  #assigned: Map<string, Holding> | undefined
 
   constructor(external: ExternalAddresses) {
     this.#external = external
@@ -105,6 +107,28 @@ export class Allocations {
    * Reserves a free address of an allocated network, or the one `asked` for. It belongs to an owner only after `hold`.
    */
   assign(network: Network, owner: AllocationOwner, asked?: string): AddressOutcome {
+    const outcome = this.#reserve(network, owner, asked)
+    if ('address' in outcome) {
+      const holding = { networkId: network.id, address: outcome.address }
+      this.#assigned?.set(holdingKey(holding), holding)
+    }
+    return outcome
+  }
+
+  /**
+   * Runs `work`, and adds the addresses that it assigns and does not release to `assigned`, even if it throws. If they
+   * are not stored, the caller must release them.
+   */
+  noteAssigned(assigned: Map<string, Holding>, work: () => void): void {
+    this.#assigned = assigned
+    try {
+      work()
+    } finally {
+      this.#assigned = undefined
+    }
+  }
+
+  #reserve(network: Network, owner: AllocationOwner, asked: string | undefined): AddressOutcome {
     const external = this.#external.assign(network.id, owner, asked)
     if (external !== undefined) return external
     if (asked === undefined) {
@@ -135,7 +159,9 @@ export class Allocations {
 
   /** Frees an assigned address, unless an owner holds it. An address from a plugin is kept for its owner. */
   release({ networkId, address }: Holding): void {
-    if (this.#ownerCounts.has(holdingKey({ networkId, address }))) return
+    const key = holdingKey({ networkId, address })
+    this.#assigned?.delete(key)
+    if (this.#ownerCounts.has(key)) return
     for (const space of this.#spaces.get(networkId) ?? []) {
       if (prefixLengthPart(address, space.subnet.prefixLength) === space.subnet.prefixLength)
         space.release(addressPart(address))

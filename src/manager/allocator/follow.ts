@@ -43,11 +43,8 @@ export class Follower {
     this.allocations = new Allocations(plugins)
   }
 
-  load(view: ReadView): void {
-    for (const network of view.list('network')) this.#setNetwork(network)
-    for (const node of view.list('node')) this.#setNode(node)
-    for (const service of view.list('service')) this.#setService(service)
-    for (const task of view.list('task')) this.#setTask(task)
+  /** Call this at the start, after `take` has got each network, node, service and task, in that order. */
+  finishLoading(view: ReadView): void {
     const ended = [...view.list('task')].filter((task) => task.networks.length > 0 && this.#isOver(task))
     ended.sort((left, right) => (left.status?.timestampMs ?? 0) - (right.status?.timestampMs ?? 0))
     this.allocations.resume(ended.flatMap(({ networks }) => holdingsOf(networks)))

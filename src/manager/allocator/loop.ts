@@ -1,25 +1,32 @@
-/** Runs the allocator on the leader. */
+/**
+ * Runs the allocator on the leader.
+ *
+ * If allocating one object fails, only that object waits. Recording the addresses of an object is different: the
+ * allocator would give them away again if it skipped one. So it stops, and loads everything again after a pause.
+ */
 import type { Clock } from '../../shared/base/clock.ts'
-import { hasCode } from '../../shared/base/errors.ts'
+import type { FaultObject } from '../../shared/base/faults.ts'
 import { systemRandom } from '../../shared/base/ids.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import type { Random } from '../../shared/base/random.ts'
 import { isIpv6Text } from '../../shared/ipam/index.ts'
-import { RoundLoop, type Cleanup } from '../round-loop.ts'
-import { MAX_TRANSACTION_CHANGES, type LeaderLoop, type Store, type WriteView } from '../store/index.ts'
+import { findLoginServices } from '../http-services.ts'
+import { RoundLoop, whenAllEnded, type Cleanup } from '../round-loop.ts'
+import {
+  MAX_TRANSACTION_CHANGES,
+  toFaultObject,
+  type Change,
+  type LeaderLoop,
+  type ReadView,
+  type Store,
+  type WriteView,
+} from '../store/index.ts'
+import type { Holding } from './allocations.ts'
 import { Follower } from './follow.ts'
 import { IpamQueries } from './ipam-queries.ts'
-import { isAllocated, predefinedNetworks } from './networks.ts'
+import { predefinedNetworks } from './networks.ts'
 import { PluginNetworks } from './plugin-networks.ts'
-import {
-  knowsLocalSubnets,
-  writeNetworks,
-  writeNodes,
-  writeServices,
-  writeSlots,
-  writeTasks,
-  type Taken,
-} from './round.ts'
+import { knowsLocalSubnets, writeNetwork, writeNode, writeService, writeSlots, writeTask } from './round.ts'
 
 export interface AllocatorComponents {
   readonly store: Store
@@ -31,14 +38,25 @@ export interface AllocatorComponents {
   readonly ipam?: IpamQueries
 }
 
-/** Limit of tasks per round. They are written in several transactions. */
+/** Limit of tasks per round. */
 const TASKS_PER_ROUND = 4_000
 /** Pause after changes could not be written. */
 const RETRY_DELAY_MS = 100
 /** How long the choice of subnets waits for a first node to report the subnets that it uses. */
 const LOCAL_SUBNETS_WAIT_MS = 3_000
 
-type WriteObjects = (view: WriteView, ids: readonly string[], taken: Taken) => void
+/** The kinds of objects that have addresses. Objects come after those that they refer to. */
+const LOADED_KINDS = ['network', 'node', 'service', 'task'] as const
+
+/** One kind of work, for the objects whose ids are in a set. */
+interface Work {
+  readonly type: FaultObject['type']
+  /** The ids of a failed entry return to this set. */
+  readonly due: Set<string>
+  /** Set if the work is only a part of what may have failed for the object. */
+  readonly isPartial?: boolean
+  write(view: WriteView, id: string): void
+}
 
 export function createAllocator(components: AllocatorComponents): LeaderLoop {
   return new AllocatorLoop(components)
@@ -54,7 +72,7 @@ class AllocatorLoop extends RoundLoop {
   #subnetsDue = false
 
   constructor({ store, clock, logger, random, ipam }: AllocatorComponents) {
-    super({ clock, logger }, { name: 'allocator', retryMs: RETRY_DELAY_MS })
+    super({ store, clock, logger }, { name: 'allocator', retryMs: RETRY_DELAY_MS })
     this.#store = store
     this.#clock = clock
     this.#random = random ?? systemRandom
@@ -64,18 +82,43 @@ class AllocatorLoop extends RoundLoop {
   }
 
   protected follow(): readonly Cleanup[] {
-    this.#follower = this.#newFollower()
+    const follower = (this.#follower = this.#newFollower())
     this.#subnetsDue = false
-    const unsubscribe = this.#store.onCommit(({ changes }) => {
-      for (const change of changes) this.#follower.take(change)
-      this.wake()
+    const stopPlugins = (): void => follower.plugins.stop()
+    if (!this.#store.view((view) => this.#load(view))) return [stopPlugins]
+    this.onChange((change) => {
+      if (this.#take(change)) this.wake()
     })
-    this.#store.view((view) => this.#follower.load(view))
     const subnetsTimer = this.#clock.after(LOCAL_SUBNETS_WAIT_MS, () => {
       this.#subnetsDue = true
       this.wake()
     })
-    return [unsubscribe, () => subnetsTimer.clear(), () => this.#follower.plugins.stop()]
+    return [() => subnetsTimer.clear(), stopPlugins]
+  }
+
+  /** Returns false if the loop must start again. */
+  #load(view: ReadView): boolean {
+    for (const kind of LOADED_KINDS)
+      for (const object of view.list(kind)) if (!this.#take({ kind, type: 'create', object })) return false
+    this.#follower.finishLoading(view)
+    return true
+  }
+
+  /** Returns false if the loop must start again. */
+  #take(change: Change): boolean {
+    try {
+      this.#follower.take(change)
+      return true
+    } catch (error) {
+      this.rebuild(toFaultObject(change.kind, change.object.id), error)
+      return false
+    }
+  }
+
+  protected override retry({ type, id }: FaultObject): void {
+    if (type === 'network') this.#follower.networks.add(id)
+    else if (type === 'node' || type === 'service' || type === 'task') this.#follower.retry(`${type}:${id}`)
+    this.wake()
   }
 
   #newFollower(): Follower {
@@ -96,20 +139,15 @@ class AllocatorLoop extends RoundLoop {
 
   /** Allocates networks first, and then the objects that depend on them. */
   protected async round(signal: AbortSignal): Promise<void> {
+    const follower = this.#follower
     await this.#ensureNetworks(signal)
     await this.#allocateNetworks(signal)
-    await this.#each(this.#follower.nodes, MAX_TRANSACTION_CHANGES, signal, (view, ids, taken) =>
-      writeNodes(view, ids, this.#follower, taken),
-    )
-    await this.#each(this.#follower.services, MAX_TRANSACTION_CHANGES, signal, (view, ids, taken) =>
-      writeServices(view, ids, this.#follower, taken),
-    )
-    await this.#each(this.#follower.tasks, TASKS_PER_ROUND, signal, (view, ids, taken) =>
-      writeTasks(view, ids, this.#follower, this.#clock.wallMs(), taken),
-    )
-    await this.#each(this.#follower.slots, MAX_TRANSACTION_CHANGES, signal, (view, ids, taken) =>
-      writeSlots(view, ids, this.#follower, taken),
-    )
+    await this.#do({ type: 'node', due: follower.nodes, write: (view, id) => writeNode(view, id, follower) }, signal)
+    await this.#allocateServices(signal)
+    const allocateTask: Work['write'] = (view, id) => writeTask(view, id, follower, this.#clock.wallMs())
+    await this.#do({ type: 'task', due: follower.tasks, write: allocateTask }, signal, TASKS_PER_ROUND)
+    const allocateSlots: Work['write'] = (view, id) => writeSlots(view, id, follower)
+    await this.#do({ type: 'service', due: follower.slots, isPartial: true, write: allocateSlots }, signal)
   }
 
   /** Creates the networks of a new cluster. A network that a user removes later is not created again. */
@@ -124,62 +162,57 @@ class AllocatorLoop extends RoundLoop {
   }
 
   async #allocateNetworks(signal: AbortSignal): Promise<void> {
-    const ids = this.#store.view((view) => {
-      const mayChoose = this.#subnetsDue || knowsLocalSubnets(view)
-      return [...this.#follower.networks].filter((id) => {
-        const network = view.get('network', id)
-        if (network === undefined || isAllocated(network)) {
-          this.#follower.networks.delete(id)
-          return false
-        }
-        const configs = (network.spec?.ipam?.configs ?? []).filter((config) => !isIpv6Text(config.subnet))
-        return mayChoose || (configs.length > 0 && configs.every((config) => config.subnet !== ''))
-      })
-    })
-    if (ids.length === 0) return
-    for (const id of ids) this.#follower.networks.delete(id)
-    await this.#write(ids, this.#follower.networks, signal, (view, chunk) => writeNetworks(view, chunk, this.#follower))
+    const follower = this.#follower
+    const ids = [...follower.networks].filter((id) => this.#store.view((view) => this.#mayAllocate(view, id)))
+    const write: Work['write'] = (view, id) => writeNetwork(view, id, follower)
+    await this.#writeAll(ids, { type: 'network', due: follower.networks, write }, signal)
   }
 
-  /** Writes up to `limit` objects of a set. The ids of a failed transaction return to the set. */
-  async #each(ids: Set<string>, limit: number, signal: AbortSignal, write: WriteObjects): Promise<void> {
-    const chosen: string[] = []
-    for (const id of ids) {
-      if (chosen.length >= limit) break
-      chosen.push(id)
+  /** Returns false while the choice of the network's subnet waits for a node's report. */
+  #mayAllocate(view: ReadView, networkId: string): boolean {
+    if (this.#subnetsDue || knowsLocalSubnets(view)) return true
+    const given = view.get('network', networkId)?.spec?.ipam?.configs ?? []
+    const configs = given.filter((config) => !isIpv6Text(config.subnet))
+    return configs.length > 0 && configs.every((config) => config.subnet !== '')
+  }
+
+  async #allocateServices(signal: AbortSignal): Promise<void> {
+    const follower = this.#follower
+    // Found only once for the round. If they change meanwhile, all services are checked again.
+    let logins: ReadonlySet<string> | undefined
+    const write: Work['write'] = (view, id) => {
+      logins ??= view.cluster()?.http?.enabled === true ? findLoginServices(view) : new Set()
+      writeService(view, id, follower, logins.has(id))
+      // The fault ends with this transaction, so it must include all that may have failed.
+      if (this.bulkhead.hasFailed(id)) writeSlots(view, id, follower)
     }
-    for (const id of chosen) ids.delete(id)
-    if (ids.size > 0) this.wake()
-    await this.#write(chosen, ids, signal, write)
+    await this.#do({ type: 'service', due: follower.services, write }, signal)
   }
 
-  async #write(chosen: readonly string[], ids: Set<string>, signal: AbortSignal, write: WriteObjects): Promise<void> {
-    const chunks: (readonly string[])[] = []
-    for (let at = 0; at < chosen.length; at += MAX_TRANSACTION_CHANGES)
-      chunks.push(chosen.slice(at, at + MAX_TRANSACTION_CHANGES))
-    const results = await Promise.allSettled(chunks.map((chunk) => this.#writeChunk(chunk, ids, signal, write)))
-    for (const result of results) if (result.status === 'rejected') throw result.reason
+  /** Does the work for up to `limit` objects. */
+  async #do(work: Work, signal: AbortSignal, limit = MAX_TRANSACTION_CHANGES): Promise<void> {
+    if (work.due.size > limit) this.wake()
+    await this.#writeAll([...work.due.values().take(limit)], work, signal)
   }
 
-  async #writeChunk(
-    chunk: readonly string[],
-    ids: Set<string>,
-    signal: AbortSignal,
-    write: WriteObjects,
-  ): Promise<void> {
-    const taken: Taken = []
+  async #writeAll(ids: readonly string[], work: Work, signal: AbortSignal): Promise<void> {
+    await whenAllEnded(ids.map((id) => this.#write(id, work, signal)))
+  }
+
+  async #write(id: string, work: Work, signal: AbortSignal): Promise<void> {
+    const { allocations } = this.#follower
+    const assigned = new Map<string, Holding>()
+    const write = (view: WriteView): void => allocations.noteAssigned(assigned, () => work.write(view, id))
+    let isCommitted = false
+    work.due.delete(id)
     try {
-      await this.#store.update((view) => write(view, chunk, taken), signal)
+      isCommitted = await this.updateObject({ type: work.type, id }, write, signal)
     } catch (error) {
-      for (const holding of taken) this.#follower.allocations.release(holding)
-      if (chunk.length > 1 && hasCode(error, 'transaction-too-large')) {
-        const half = chunk.length >>> 1
-        await this.#writeChunk(chunk.slice(0, half), ids, signal, write)
-        await this.#writeChunk(chunk.slice(half), ids, signal, write)
-        return
-      }
-      for (const id of chunk) ids.add(id)
+      work.due.add(id)
       throw error
+    } finally {
+      if (!isCommitted) for (const holding of assigned.values()) allocations.release(holding)
     }
+    if (isCommitted && work.isPartial !== true) this.bulkhead.forget(id)
   }
 }

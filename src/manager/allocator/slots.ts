@@ -25,15 +25,12 @@ export class SlotAllocator {
   failure: string | undefined
   readonly #view: WriteView
   readonly #allocations: Allocations
-  readonly #taken: Holding[]
   #service: Service
 
-  /** @param taken receives the addresses that must be freed if the transaction fails */
-  constructor(view: WriteView, service: Service, allocations: Allocations, taken: Holding[]) {
+  constructor(view: WriteView, service: Service, allocations: Allocations) {
     this.#view = view
     this.#service = service
     this.#allocations = allocations
-    this.#taken = taken
   }
 
   settleAll(): void {
@@ -132,9 +129,7 @@ export class SlotAllocator {
     const network = this.#view.get('network', networkId)
     const outcome = network && this.#allocations.assign(network, `service:${this.#service.id}`, asked)
     if (outcome === undefined || 'reason' in outcome) return undefined
-    const holding = { networkId, address: outcome.address }
-    this.#taken.push(holding)
-    return holding
+    return { networkId, address: outcome.address }
   }
 
   #listSlotAddresses(task: Task): readonly Holding[] {

@@ -14,7 +14,7 @@ import { awaitsPlugin, isAllocated } from './networks.ts'
 import { isServiceAllocated, networksOf, whyNotReady } from './services.ts'
 
 export type TaskOutcome =
-  | { readonly kind: 'allocated'; readonly task: Task; readonly holdings: readonly Holding[] }
+  | { readonly kind: 'allocated'; readonly task: Task }
   /** If `networkId` is set, the task waits for a free address there. Otherwise its service must change first. */
   | { readonly kind: 'failed'; readonly reason: string; readonly networkId?: string }
 
@@ -63,7 +63,7 @@ export function allocateTask(
     holdings.push(...outcome.addresses.map((address) => ({ networkId: config.target, address })))
   }
   const next = allocated(task, service, attachments, nowMs)
-  return { kind: 'allocated', holdings, task: slotAddresses.length > 0 ? { ...next, addressesWithheld: true } : next }
+  return { kind: 'allocated', task: slotAddresses.length > 0 ? { ...next, addressesWithheld: true } : next }
 }
 
 function allocated(

@@ -38,13 +38,10 @@ export abstract class PolicyLoop extends RoundLoop {
   protected abstract prepare(ids: ReadonlySet<string>, signal: AbortSignal): Decide
 
   protected follow(): readonly Cleanup[] {
-    this.store.view((view) => {
-      for (const service of view.list('service')) if (this.concerns(service)) this.#ids.add(service.id)
-    })
-    const unsubscribe = this.store.onCommit(({ changes }) => {
-      for (const change of changes) if (change.kind === 'service') this.#onService(change as Change<'service'>)
-    })
-    return [unsubscribe, () => this.#ids.clear()]
+    this.onChange((change) => {
+      if (change.kind === 'service') this.#onService(change as Change<'service'>)
+    }).replay('service')
+    return [() => this.#ids.clear()]
   }
 
   #onService({ type, object, previous }: Change<'service'>): void {

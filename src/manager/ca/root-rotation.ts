@@ -7,7 +7,7 @@ import type { Logger } from '../../shared/base/logger.ts'
 import type { Random } from '../../shared/base/random.ts'
 import { IssuanceState, type RootCa } from '../../../proto/gen/objects.ts'
 import { RoundLoop, type Cleanup } from '../round-loop.ts'
-import { batch } from '../store/batch.ts'
+import { updateEach } from '../store/update-each.ts'
 import type { LeaderLoop, Store } from '../store/contract.ts'
 import { finishedRoot, planRound } from './rotation-round.ts'
 
@@ -43,11 +43,10 @@ class RootRotationLoop extends RoundLoop {
 
   protected follow(): readonly Cleanup[] {
     this.#target = ''
-    const unsubscribe = this.#components.store.onCommit(({ changes }) => {
-      if (changes.some(({ kind }) => kind === 'cluster' || kind === 'node') && this.#rotation())
-        this.wakeWithin(ROUND_MS)
+    this.onChange(({ kind }) => {
+      if ((kind === 'cluster' || kind === 'node') && this.#rotation()) this.wakeWithin(ROUND_MS)
     })
-    return [unsubscribe, () => this.#askedAtMs.clear()]
+    return [() => this.#askedAtMs.clear()]
   }
 
   #rotation(): RootCa['rotation'] {
@@ -71,7 +70,7 @@ class RootRotationLoop extends RoundLoop {
       return
     }
     for (const nodeId of ask) this.#askedAtMs.set(nodeId, nowMs)
-    await batch(
+    await updateEach(
       store,
       ask,
       (view, nodeId) => {
@@ -79,7 +78,7 @@ class RootRotationLoop extends RoundLoop {
         if (!node?.certificate || node.certificate.state === IssuanceState.ROTATE) return
         view.update('node', { ...node, certificate: { ...node.certificate, state: IssuanceState.ROTATE } })
       },
-      { signal },
+      signal,
     )
     this.wakeWithin(ask.length > 0 ? ROUND_MS : IDLE_MS)
   }

@@ -125,9 +125,15 @@ function scopedStore(store: Store, caller: UserCaller, share: CpuShare): Store {
   const measured = <T>(work: () => T): T => share.measure(caller.userId, work)
   return {
     clock: store.clock,
+    faults: store.faults,
     view: (read) => store.view((view) => measured(() => read(visibleView(view, toDeployer(view, caller).user)))),
     update: (write, signal) =>
       store.update((view) => measured(() => write(containingView(view, toDeployer(view, caller)))), signal),
+    attempt: (write, signal) =>
+      store.attempt(
+        (view, isFull) => measured(() => write(containingView(view, toDeployer(view, caller)), isFull)),
+        signal,
+      ),
     ...ONLY_READS_AND_WRITES,
   }
 }
@@ -148,8 +154,10 @@ const ONLY_READS_AND_WRITES = {
 
 const guardedStore = (store: Store): Store => ({
   clock: store.clock,
+  faults: store.faults,
   view: (read) => store.view(read),
   update: (write, signal) => store.update((view) => write(guardedView(view, [])), signal),
+  attempt: (write, signal) => store.attempt((view, isFull) => write(guardedView(view, []), isFull), signal),
   ...ONLY_READS_AND_WRITES,
 })
 

@@ -13,21 +13,17 @@ import {
 import { toRunName } from '../../shared/syntax/run-name.ts'
 import { isStoppedTask } from '../../shared/service-spec/stops.ts'
 import { containerName } from '../../shared/service-spec/templates.ts'
-import type { ReadView, StoreIndex } from '../store/contract.ts'
+import { defineIndex, type ReadView } from '../store/index.ts'
 import { isDead, newestFirst, shouldRun } from '../task-rules/task-life.ts'
 
 /** Matches `web.1`. Names of services contain no dots. */
 const SLOT = /^([^.]+)\.([1-9]\d{0,9})$/
 
-const BY_CONTAINER_NAME: StoreIndex<'service'> = {
-  kind: 'service',
-  keysOf: ({ spec }) => (spec?.composeKeys?.containerName ? [spec.composeKeys.containerName] : []),
-}
+const BY_CONTAINER_NAME = defineIndex('service', ({ spec }) =>
+  spec?.composeKeys?.containerName ? [spec.composeKeys.containerName] : [],
+)
 
-const BY_NAME_PREFIX: StoreIndex<'service'> = {
-  kind: 'service',
-  keysOf: ({ spec }) => listNamePrefixes(spec?.annotations),
-}
+const BY_NAME_PREFIX = defineIndex('service', ({ spec }) => listNamePrefixes(spec?.annotations))
 
 /** Decides whether the `container_name` of a service is valid for the caller. */
 type NameCheck = (service: Service) => boolean

@@ -4,7 +4,7 @@ import { findAdminsAccess, withConstraintOf } from '../../shared/access/index.ts
 import { nextSpecVersion } from '../service-state.ts'
 import { writeService } from '../service-versions.ts'
 import { listOwned } from '../stack-index.ts'
-import { batch, type WriteView } from '../store/index.ts'
+import { updateEach, type WriteView } from '../store/index.ts'
 import type { ControlParts } from './parts.ts'
 
 /** Does nothing in a cluster without workers, where the tasks would only stop. A second call finishes a failed one. */
@@ -19,7 +19,7 @@ export async function moveOffManagers({ store, clock }: ControlParts, stack: str
     const service = view.get('service', id)
     if (service !== undefined) constrain(view, account, service, clock.wallMs())
   }
-  await batch(store, ids, write, { changesPerItem: 2 })
+  await updateEach(store, ids, write)
 }
 
 /** Unlike an update, this runs no job again. It also changes the previous spec, to which a failed update returns. */

@@ -3,7 +3,7 @@ import type { NodeSample } from '../../../proto/gen/usage.ts'
 import type { Clock } from '../../shared/base/clock.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import { RoundLoop, type Cleanup } from '../round-loop.ts'
-import { batch, type Commit, type ReadView, type Store, type WriteView } from '../store/index.ts'
+import { updateEach, type Change, type ReadView, type Store, type WriteView } from '../store/index.ts'
 import type { SampleFeed } from '../usage.ts'
 import { Estimator } from './estimator.ts'
 
@@ -30,19 +30,15 @@ export class EstimateLoop extends RoundLoop {
     this.#estimator = new Estimator()
     // The previous leader may have missed a removal or a rollback.
     this.#due = new Set(store.view((view) => [...view.list('estimate')].map(({ id }) => id)))
-    return [
-      store.onCommit((commit) => store.view((view) => this.#onCommit(view, commit))),
-      usage.onSample((nodeId, sample) => store.view((view) => this.#onSample(view, nodeId, sample))),
-    ]
+    this.onChange((change, view) => this.#onChange(change, view))
+    return [usage.onSample((nodeId, sample) => store.view((view) => this.#onSample(view, nodeId, sample)))]
   }
 
-  #onCommit(view: ReadView, { changes }: Commit): void {
-    for (const { kind, type, object } of changes) {
-      if (kind !== 'service' && kind !== 'node') continue
-      if (type === 'remove') this.#estimator.forget(object.id)
-      const estimate = view.get('estimate', object.id)
-      if (estimate !== undefined && (type === 'remove' || estimate.beforeUpdate !== undefined)) this.#mark(object.id)
-    }
+  #onChange({ kind, type, object }: Change, view: ReadView): void {
+    if (kind !== 'service' && kind !== 'node') return
+    if (type === 'remove') this.#estimator.forget(object.id)
+    const estimate = view.get('estimate', object.id)
+    if (estimate !== undefined && (type === 'remove' || estimate.beforeUpdate !== undefined)) this.#mark(object.id)
   }
 
   #onSample(view: ReadView, nodeId: string, sample: NodeSample): void {
@@ -61,7 +57,7 @@ export class EstimateLoop extends RoundLoop {
     const serviceIds = [...this.#due].sort()
     this.#due.clear()
     try {
-      await batch(this.#components.store, serviceIds, (view, id) => this.#write(view, id), { signal })
+      await updateEach(this.#components.store, serviceIds, (view, id) => this.#write(view, id), signal)
     } catch (error) {
       for (const id of serviceIds) this.#due.add(id)
       throw error

@@ -4,9 +4,16 @@ import type { HistoryEvent } from '../../shared/api-types/history.ts'
 import type { Clock } from '../../shared/base/clock.ts'
 import { readDate } from '../../shared/base/dates.ts'
 import { untilAborted, whenSettled } from '../../shared/base/lifecycle.ts'
-import type { Logger } from '../../shared/base/logger.ts'
 import type { CallContext, MessageSink } from '../rpc/contract.ts'
-import type { Change, Commit, LeaderLoop, ObjectKind, ReadView, Store } from '../store/index.ts'
+import {
+  toFaultObject,
+  type Change,
+  type Commit,
+  type LeaderLoop,
+  type ObjectKind,
+  type ReadView,
+  type Store,
+} from '../store/index.ts'
 import type { SampleFeed } from '../usage.ts'
 import { shorten } from './changes.ts'
 import { describeBackups, describeCertificate, describeNode, describeVolume } from './cluster.ts'
@@ -35,7 +42,6 @@ interface Components {
   readonly store: Store
   /** The machine's clock. The store's can be far ahead of the time of day. */
   readonly clock: Clock
-  readonly logger: Logger
   readonly usage: SampleFeed
 }
 
@@ -43,7 +49,6 @@ export class HistoryRecorder implements LeaderLoop {
   readonly name = 'history'
   readonly #store: Store
   readonly #clock: Clock
-  readonly #logger: Logger
   readonly #nodeId: string
   readonly #waiting: HistoryEvents_Item[] = []
   #arrival = Promise.withResolvers<undefined>()
@@ -54,7 +59,6 @@ export class HistoryRecorder implements LeaderLoop {
     this.#usage = components.usage
     this.#store = components.store
     this.#clock = components.clock
-    this.#logger = components.logger
     this.#nodeId = nodeId
   }
 
@@ -93,8 +97,7 @@ export class HistoryRecorder implements LeaderLoop {
     try {
       return (DESCRIBERS[change.kind] as Describe<ObjectKind> | undefined)?.(change, view) ?? []
     } catch (error) {
-      // This runs while the entry is applied. A bug in a sentence must not stop one leader after the other.
-      this.#logger.error({ error, kind: change.kind, id: change.object.id }, 'cannot describe a change for the history')
+      this.#store.faults.note({ part: 'history', object: toFaultObject(change.kind, change.object.id) }, error)
       return []
     }
   }

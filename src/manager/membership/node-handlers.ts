@@ -20,7 +20,7 @@ import { blacklistWith, lastExpiryMs } from '../ca/issuance.ts'
 import type { MemberStatus, RaftNode } from '../raft/contract.ts'
 import type { Handlers } from '../rpc/contract.ts'
 import { withoutDemotion } from './roles.ts'
-import { batch } from '../store/batch.ts'
+import { updateEach } from '../store/update-each.ts'
 import type { Store, WriteView } from '../store/contract.ts'
 import { requireSpecSeen } from '../store/spec-lock.ts'
 import { dataRefusal } from '../volumes/status.ts'
@@ -73,7 +73,7 @@ export function createNodeHandlers(components: NodeHandlerComponents): NodeHandl
       if (member) await raft.removeMember(member.raftId, signal)
       const nowMs = components.clock.wallMs()
       const tasks = store.view((view) => [...view.tasks({ nodeId: node.id })].map((task) => task.id))
-      await batch(store, tasks, (view, taskId) => orphan(view, taskId, nowMs), { signal })
+      await updateEach(store, tasks, (view, taskId) => orphan(view, taskId, nowMs), signal)
       await store.update((view) => removeNode(view, node.id, readDate(components.clock).earliestMs), signal)
       return {}
     },

@@ -15,7 +15,7 @@ import type { Logger } from '../../shared/base/logger.ts'
 import { NodeRole, Reachability, type Cluster, type Node } from '../../../proto/gen/objects.ts'
 import type { RaftNode } from '../raft/contract.ts'
 import { RoundLoop, type Cleanup } from '../round-loop.ts'
-import { batch } from '../store/batch.ts'
+import { updateEach } from '../store/update-each.ts'
 import type { Change, LeaderLoop, Store, WriteView } from '../store/contract.ts'
 import { holdsLevel, planFeatureLevel, planHandover, planRoles, type RoleStep } from './role-plan.ts'
 import { writeRole } from './roles.ts'
@@ -90,13 +90,10 @@ class RoleManager extends RoundLoop {
   }
 
   protected follow(): readonly Cleanup[] {
-    return [
-      this.#components.store.onCommit((commit) => {
-        if (commit.changes.some(concernsRoles)) this.wake()
-      }),
-      this.#components.raft.onStateChange(() => this.wake()),
-      () => (this.#handoverAtMs = undefined),
-    ]
+    this.onChange((change) => {
+      if (concernsRoles(change)) this.wake()
+    })
+    return [this.#components.raft.onStateChange(() => this.wake()), () => (this.#handoverAtMs = undefined)]
   }
 
   protected async round(signal: AbortSignal): Promise<void> {
@@ -127,7 +124,7 @@ class RoleManager extends RoundLoop {
       const node = view.get('node', id)
       if (node && node.staleManagerAddress === undefined) view.update('node', { ...node, staleManagerAddress: before })
     }
-    await batch(store, others, mark, { signal })
+    await updateEach(store, others, mark, signal)
   }
 
   #whenDue(handover: readonly RoleStep[]): readonly RoleStep[] {

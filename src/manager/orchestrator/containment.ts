@@ -16,10 +16,10 @@ export class ContainmentLoop extends RoundLoop {
   }
 
   protected follow(): readonly Cleanup[] {
-    const unsubscribe = this.#store.onCommit(({ changes }) => {
-      if (changes.some(({ kind }) => kind === 'stackSettings')) this.wake()
+    this.onChange(({ kind }) => {
+      if (kind === 'stackSettings') this.wake()
     })
-    return [unsubscribe]
+    return []
   }
 
   protected async round(signal: AbortSignal): Promise<void> {

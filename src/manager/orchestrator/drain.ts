@@ -102,19 +102,15 @@ interface DrainComponents extends LoopComponents {
 
 export function createDrainLoop(components: DrainComponents): LeaderLoop {
   const { programmed, usage } = components
-  /** The waiting tasks, in the order of the store index that the nodes must apply. */
+  /** The waiting tasks, with the store index that the nodes must apply. */
   const draining = new Map<string, number>()
   let leaderSinceMs = 0
   return createKeyedLoop(components, {
     name: 'drain',
-    *initial(view) {
+    keyType: 'task',
+    reset() {
       leaderSinceMs = components.clock.wallMs()
       draining.clear()
-      const tasks = [...view.list('task')].filter(awaitsNodes).sort((left, right) => indexOf(left) - indexOf(right))
-      for (const task of tasks) {
-        draining.set(task.id, indexOf(task))
-        yield task.id
-      }
     },
     follow({ kind, type, object, previous }, _view, mark) {
       if (kind !== 'task') return
@@ -140,10 +136,7 @@ export function createDrainLoop(components: DrainComponents): LeaderLoop {
     },
     also: (mark) =>
       programmed.onChange(() => {
-        for (const [taskId, index] of draining) {
-          if (!programmed.allProgrammedSince(index)) return
-          mark(taskId)
-        }
+        for (const [taskId, index] of draining) if (programmed.allProgrammedSince(index)) mark(taskId)
       }),
   })
 }

@@ -24,7 +24,7 @@ const mode: ModeStrategy = {
   followsTask: (task, view) => task.nodeId !== '' && isBeingEmptied(view.get('node', task.nodeId)),
   decide: decideNode,
   replace: (context, key) => createReplacement(nodeInput(context, key)),
-  balance: () => ({ steps: [], done: true }),
+  balance: () => undefined,
 }
 
 export function createGlobalOrchestrator(components: LoopComponents): LeaderLoop {

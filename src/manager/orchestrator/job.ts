@@ -4,7 +4,7 @@ import { effectiveMode } from '../service-state.ts'
 import type { LeaderLoop } from '../store/index.ts'
 import { eligibility } from '../task-rules/eligibility.ts'
 import { isRelevant, leaveNode } from './eligibility.ts'
-import { freeSlots } from './scale.ts'
+import { takeFreeSlot } from './scale.ts'
 import { createServiceLoop, type LoopComponents } from './service-loop.ts'
 import type { KeyDecision, ModeContext, ModeStrategy } from './service-mode.ts'
 import { asJob, nodeInput, slotInput } from './slot-input.ts'
@@ -94,18 +94,13 @@ const REPLICATED_JOB: ModeStrategy = {
   followsNode: () => false,
   decide: (context, key) => decideJobSlot(context.service, asJob(slotInput(context, key))),
   replace: (context, key) => createReplacement(asJob(slotInput(context, key))),
-  balance({ service, make }, slotState, limit) {
-    if (isBetweenRuns(service)) return { steps: [], done: true }
+  balance({ service, make }, slotState) {
     const { total, concurrency } = sizeOf(service)
-    const missing = Math.max(0, Math.min(total - slotState.occupied.size, concurrency - slotState.active.size))
-    const slots = freeSlots(slotState.occupied, Math.min(missing, limit), slotState.lowestFree)
-    slotState.lowestFree = (slots.at(-1) ?? slotState.lowestFree - 1) + 1
-    for (const slot of slots) {
-      slotState.occupied.add(slot)
-      slotState.active.add(slot)
-    }
-    const steps = slots.map((slot): StoreStep => ({ type: 'create', task: make(slot, TaskState.COMPLETE, 0) }))
-    return { steps, done: slots.length === missing }
+    if (isBetweenRuns(service) || slotState.occupied.size >= total || slotState.active.size >= concurrency)
+      return undefined
+    const slot = takeFreeSlot(slotState)
+    slotState.active.add(slot)
+    return [{ type: 'create', task: make(slot, TaskState.COMPLETE, 0) }]
   },
 }
 
@@ -132,7 +127,7 @@ const GLOBAL_JOB: ModeStrategy = {
   followsNode: ({ object, previous }) => isRelevant(object, previous),
   decide: decideNode,
   replace: (context, key) => createReplacement(asJob(nodeInput(context, key))),
-  balance: () => ({ steps: [], done: true }),
+  balance: () => undefined,
 }
 
 export function createGlobalJobOrchestrator(components: LoopComponents): LeaderLoop {

@@ -1,17 +1,15 @@
-/**
- * A loop that decides on each task or node separately. Commits and timers mark keys, and each transaction decides on as
- * many keys as fit.
- */
-import { RoundLoop, type Cleanup } from '../round-loop.ts'
-import type { Change, LeaderLoop, ReadView, Store } from '../store/index.ts'
+/** A loop that decides on each task, node or service in a transaction of its own. Commits and timers mark keys. */
+import type { FaultObject } from '../../shared/base/faults.ts'
+import { RoundLoop, whenAllEnded, type Cleanup } from '../round-loop.ts'
+import type { Change, LeaderLoop, ReadView, WriteView } from '../store/index.ts'
 import type { LoopComponents } from './service-loop.ts'
 import { applySteps, type StoreStep } from './steps.ts'
 import { TimerQueue } from './timer-queue.ts'
 
-/** Limit of changes per transaction, below the store's limit of 200. */
-const CHANGE_BUDGET = 150
+/** Limit of steps per transaction, below the store's limit of 200 changes. The key is then decided on again. */
+const STEP_BUDGET = 150
 
-/** Limit of keys per transaction. Deciding on them takes a few milliseconds. */
+/** Limit of keys per round. Deciding on them takes a few milliseconds. */
 const KEY_BUDGET = 1_000
 
 export interface KeyedDecision {
@@ -21,8 +19,10 @@ export interface KeyedDecision {
 
 export interface KeyedLoopPlan {
   readonly name: string
-  /** Returns the keys to decide on at the start. */
-  initial(view: ReadView): Iterable<string>
+  /** The keys are the ids of such objects. */
+  readonly keyType: 'task' | 'node' | 'service'
+  /** Resets the plan's own state at each start. Then each stored object of the `keyType` is passed to `follow`. */
+  reset?(): void
   /** Calls `mark` with the keys that a change concerns. `view` shows the state after the commit. */
   follow(change: Change, view: ReadView, mark: (key: string) => void): void
   decide(view: ReadView, key: string, nowMs: number): KeyedDecision
@@ -35,7 +35,6 @@ export function createKeyedLoop(components: LoopComponents, plan: KeyedLoopPlan)
 }
 
 class KeyedLoop extends RoundLoop {
-  readonly #store: Store
   readonly #plan: KeyedLoopPlan
   readonly #components: LoopComponents
   readonly #dirty = new Set<string>()
@@ -44,23 +43,20 @@ class KeyedLoop extends RoundLoop {
   constructor(components: LoopComponents, plan: KeyedLoopPlan) {
     super(components, { name: plan.name })
     this.#plan = plan
-    this.#store = components.store
     this.#components = components
     this.#timers = new TimerQueue(components.clock, (key) => this.#mark(key))
   }
 
   protected follow(): readonly Cleanup[] {
     const mark = (key: string): void => this.#mark(key)
-    const unsubscribe = this.#store.onCommit(({ changes }) => {
-      this.#store.view((view) => {
-        for (const change of changes) this.#plan.follow(change, view, mark)
-      })
-    })
-    const unsubscribeOthers = this.#plan.also?.(mark)
-    this.#store.view((view) => {
-      for (const key of this.#plan.initial(view)) this.#dirty.add(key)
-    })
-    return [unsubscribe, () => unsubscribeOthers?.(), () => this.#timers.clear(), () => this.#dirty.clear()]
+    this.#plan.reset?.()
+    this.onChange((change, view) => this.#plan.follow(change, view, mark)).replay(this.#plan.keyType)
+    const unsubscribe = this.#plan.also?.(mark)
+    return [() => unsubscribe?.(), () => this.#timers.clear(), () => this.#dirty.clear()]
+  }
+
+  protected override retry({ id }: FaultObject): void {
+    this.#mark(id)
   }
 
   #mark(key: string): void {
@@ -68,31 +64,34 @@ class KeyedLoop extends RoundLoop {
     this.wake()
   }
 
-  protected async round(): Promise<void> {
-    if (this.#dirty.size === 0) return
-    const taken: string[] = []
+  protected async round(signal: AbortSignal): Promise<void> {
+    const keys = [...this.#dirty.values().take(KEY_BUDGET)]
+    await whenAllEnded(keys.map((key) => this.#reconcile(key, signal)))
+    if (this.#dirty.size > 0) this.wake()
+  }
+
+  async #reconcile(key: string, signal: AbortSignal): Promise<void> {
+    const object = { type: this.#plan.keyType, id: key }
     try {
-      await this.#store.update((view) => {
-        let changes = 0
-        for (const key of this.#dirty) {
-          if (changes >= CHANGE_BUDGET || taken.length >= KEY_BUDGET) return
-          this.#dirty.delete(key)
-          taken.push(key)
-          const { steps, wakeAtMs } = this.#plan.decide(view, key, this.#components.clock.wallMs())
-          const fitting = steps.slice(0, CHANGE_BUDGET - changes)
-          changes += fitting.length
-          applySteps(view, fitting)
-          if (wakeAtMs === undefined) this.#timers.delete(key)
-          else this.#timers.set(key, wakeAtMs)
-          if (fitting.length === steps.length) continue
-          this.#dirty.add(key)
-          return
-        }
-      })
+      if (await this.updateObject(object, (view, isFull) => this.#decide(view, key, isFull), signal))
+        this.bulkhead.forget(key)
     } catch (error) {
-      for (const key of taken) this.#dirty.add(key)
+      this.#dirty.add(key)
       throw error
     }
-    if (this.#dirty.size > 0) this.wake()
+  }
+
+  #decide(view: WriteView, key: string, isFull: () => boolean): void {
+    this.#dirty.delete(key)
+    const { steps, wakeAtMs } = this.#plan.decide(view, key, this.#components.clock.wallMs())
+    if (wakeAtMs === undefined) this.#timers.delete(key)
+    else this.#timers.set(key, wakeAtMs)
+    for (const [count, step] of steps.entries()) {
+      if (count >= STEP_BUDGET || isFull()) {
+        this.#dirty.add(key)
+        return
+      }
+      applySteps(view, [step])
+    }
   }
 }

@@ -71,21 +71,13 @@ export class MoveLoop extends RoundLoop {
     const { store, usage, clock } = this.#components
     this.#electedAtMs = clock.monotonicMs()
     for (const each of [this.#shortSinceMs, this.#replacements, this.#rebalanced, this.#candidates]) each.clear()
-    store.view((view) => {
-      for (const task of view.list('task')) this.#trackTask(task, true)
-      for (const service of view.list('service')) this.#trackService(service)
-    })
-    return [
-      usage.onSample((nodeId, sample) => store.view((view) => this.#onSample(view, nodeId, sample))),
-      store.onCommit(({ changes }) => {
-        for (const change of changes) {
-          const { kind, type, object } = change
-          if (kind === 'node') this.#trackNode(change as Change<'node'>)
-          if (kind === 'task') this.#trackTask(object as Task, type === 'create')
-          if (kind === 'service') this.#trackService(object as Service)
-        }
-      }),
-    ]
+    this.onChange((change) => {
+      const { kind, type, object } = change
+      if (kind === 'node') this.#trackNode(change as Change<'node'>)
+      if (kind === 'task') this.#trackTask(object as Task, type === 'create')
+      if (kind === 'service') this.#trackService(object as Service)
+    }).replay('task', 'service')
+    return [usage.onSample((nodeId, sample) => store.view((view) => this.#onSample(view, nodeId, sample)))]
   }
 
   #trackTask(task: Task, isNew: boolean): void {

@@ -82,7 +82,7 @@ function decideRetirements(tasks: readonly Task[]): readonly StoreStep[] {
 export function createTaskReaper(components: LoopComponents): LeaderLoop {
   return createKeyedLoop(components, {
     name: 'task-reaper',
-    initial: (view) => ids(view.list('task')),
+    keyType: 'task',
     follow(change, view, mark) {
       for (const id of concernedTasks(change, view)) mark(id)
     },
@@ -153,11 +153,9 @@ export function createOrphanMarker(components: LoopComponents): LeaderLoop {
   const downSinceMs = new Map<string, number>()
   return createKeyedLoop(components, {
     name: 'orphan-marker',
-    initial(view) {
-      // While another manager was the leader, a node may have returned and failed again.
-      downSinceMs.clear()
-      return [...view.list('node')].filter((node) => isLost(node)).map(({ id }) => id)
-    },
+    keyType: 'node',
+    // While another manager was the leader, a node may have returned and failed again.
+    reset: () => downSinceMs.clear(),
     follow({ kind, object, type }, _view, mark) {
       if (kind === 'task' && downSinceMs.has((object as Task).nodeId)) mark((object as Task).nodeId)
       if (kind !== 'node') return

@@ -5,7 +5,7 @@ import { toSpreadPath, type SpreadPath } from '../placement/index.ts'
 import { effectiveMode } from '../service-state.ts'
 import type { LeaderLoop } from '../store/index.ts'
 import { keepsData } from '../volumes/index.ts'
-import { freeSlots, removalOrder, type SlotState } from './scale.ts'
+import { removalOrder, takeFreeSlot, type SlotState } from './scale.ts'
 import { createServiceLoop, type LoopComponents } from './service-loop.ts'
 import type { KeyDecision, ModeContext, ModeStrategy, ServiceSlots } from './service-mode.ts'
 import { slotInput } from './slot-input.ts'
@@ -32,13 +32,13 @@ const mode: ModeStrategy = {
     return needsTask ? { ...decision, occupied: false } : decision
   },
   replace: (context, key) => createReplacement(slotInput(context, key)),
-  balance(context, slotState, limit) {
-    if (staysFinished(context.service)) return { steps: [], done: true }
+  balance(context, slotState) {
+    if (staysFinished(context.service)) return undefined
     const replicas = replicasOf(context.service)
-    if (slotState.occupied.size <= replicas) slotState.removals = []
-    if (slotState.occupied.size < replicas) return scaleUp(context, slotState, replicas, limit)
-    if (slotState.occupied.size > replicas) return scaleDown(context, slotState, replicas, limit)
-    return { steps: [], done: true }
+    if (slotState.occupied.size > replicas) return scaleDown(context, slotState)
+    slotState.removals = []
+    if (slotState.occupied.size === replicas) return undefined
+    return [{ type: 'create', task: context.make(takeFreeSlot(slotState), TaskState.RUNNING, 0) }]
   },
 }
 
@@ -76,27 +76,8 @@ function outlastsPause(context: ModeContext, { outdated }: ServiceSlots, key: Sl
   return isPaused && !outdated.has(key) && isFinishedReplica(findReplica(context, key))
 }
 
-function scaleUp(
-  { make }: ModeContext,
-  slotState: ServiceSlots,
-  replicas: number,
-  limit: number,
-): ReturnType<ModeStrategy['balance']> {
-  const missing = replicas - slotState.occupied.size
-  const slots = freeSlots(slotState.occupied, Math.min(missing, limit), slotState.lowestFree)
-  for (const slot of slots) slotState.occupied.add(slot)
-  slotState.lowestFree = (slots.at(-1) ?? slotState.lowestFree - 1) + 1
-  const steps = slots.map((slot): StoreStep => ({ type: 'create', task: make(slot, TaskState.RUNNING, 0) }))
-  return { steps, done: slots.length === missing }
-}
-
-function scaleDown(
-  context: ModeContext,
-  slotState: ServiceSlots,
-  replicas: number,
-  limit: number,
-): ReturnType<ModeStrategy['balance']> {
-  const steps: StoreStep[] = []
+/** Returns the steps that remove the next slot. Undefined if all slots that are left must stay. */
+function scaleDown(context: ModeContext, slotState: ServiceSlots): readonly StoreStep[] | undefined {
   if (slotState.removals.length === 0) {
     const slots = slotState.occupied as ReadonlySet<number>
     // Scaling up fills the lowest slots. So the highest must go first, or the service would return with other data.
@@ -105,9 +86,7 @@ function scaleDown(
       ? [...slots].sort((left, right) => left - right)
       : removalOrder(slots, (slot) => findReadyPath(context, slotState.places.get(slot))).toReversed()
   }
-  while (slotState.occupied.size > replicas && steps.length < limit) {
-    const key = slotState.removals.pop()
-    if (key === undefined) break
+  for (let key = slotState.removals.pop(); key !== undefined; key = slotState.removals.pop()) {
     if (outlastsPause(context, slotState, key) || !slotState.occupied.delete(key)) continue
     slotState.lowestFree = Math.min(slotState.lowestFree, Number(key))
     slotState.outdated.delete(key)
@@ -115,10 +94,9 @@ function scaleDown(
     slotState.queued.delete(key)
     slotState.busy.delete(key)
     slotState.places.delete(key)
-    steps.push(...removeSlot(slotTasks(context.view, context.service.id, key), context.nowMs))
+    return removeSlot(slotTasks(context.view, context.service.id, key), context.nowMs)
   }
-  const done = slotState.occupied.size <= replicas
-  return { steps, done: done || (steps.length === 0 && limit > 0) }
+  return undefined
 }
 
 function findReadyPath({ view, service }: ModeContext, place: SlotState | undefined): SpreadPath | undefined {

@@ -50,12 +50,10 @@ function reject(task: Task, nowMs: number): StoreStep {
 export function createReservationEnforcer(components: LoopComponents): LeaderLoop {
   return createKeyedLoop(components, {
     name: 'reservation-enforcer',
-    *initial(view) {
-      for (const node of view.list('node')) yield node.id
-    },
+    keyType: 'node',
     follow({ kind, type, object, previous }, _view, mark) {
-      if (kind === 'node' && type === 'update' && isRelevant(object as Node, previous as Node | undefined))
-        mark(object.id)
+      if (kind !== 'node' || type === 'remove') return
+      if (previous === undefined || isRelevant(object as Node, previous as Node)) mark(object.id)
     },
     decide(view, key, nowMs) {
       const node = view.get('node', key)

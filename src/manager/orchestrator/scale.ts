@@ -1,4 +1,4 @@
-/** Chooses the slots to add or remove when a service is scaled. Pure. */
+/** Chooses the slots to add or remove when a service is scaled. */
 import { orderBySpread, type SpreadPath } from '../placement/index.ts'
 
 /** The node and state of a slot's current task. */
@@ -8,11 +8,13 @@ export interface SlotState {
   readonly running: boolean
 }
 
-/** Returns the `count` lowest free slot numbers, starting at `first`. */
-export function freeSlots(taken: ReadonlySet<unknown>, count: number, first = 1): readonly number[] {
-  const free: number[] = []
-  for (let slot = first; free.length < count; slot += 1) if (!taken.has(slot)) free.push(slot)
-  return free
+/** Marks the lowest free slot as occupied, and returns its number. */
+export function takeFreeSlot(slots: { readonly occupied: Set<number | string>; lowestFree: number }): number {
+  let slot = slots.lowestFree
+  while (slots.occupied.has(slot)) slot += 1
+  slots.occupied.add(slot)
+  slots.lowestFree = slot + 1
+  return slot
 }
 
 /**

@@ -2,17 +2,19 @@
  * The loop that makes all services of one mode match their specs.
  *
  * It follows commits, marks the affected slots, and decides on them inside store transactions, so that each decision
- * uses the current state. The cost of a slot does not depend on the size of its service. All state in memory can be
- * rebuilt from the store, which happens after a failed transaction.
+ * uses the current state. Each service has its own transactions, so that it fails alone. The cost of a slot does not
+ * depend on the size of its service. All state in memory can be rebuilt from the store, which happens after a failed
+ * transaction.
  */
 import { isDeepStrictEqual } from 'node:util'
 import { type Node, type Service, type Task } from '../../../proto/gen/objects.ts'
 import type { Clock } from '../../shared/base/clock.ts'
+import type { FaultObject } from '../../shared/base/faults.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import type { Random } from '../../shared/base/random.ts'
 import { findBlockingCondition } from '../../shared/causes/conditions.ts'
-import { RoundLoop, type Cleanup } from '../round-loop.ts'
-import type { Change, Commit, LeaderLoop, Store, WriteView } from '../store/index.ts'
+import { RoundLoop, whenAllEnded, type Cleanup } from '../round-loop.ts'
+import type { Change, LeaderLoop, Store, WriteView } from '../store/index.ts'
 import { affectsTasks, tasksUsing } from '../volumes/index.ts'
 import type { KeyDecision, ModeContext, ModeStrategy, ServiceSlots } from './service-mode.ts'
 import { applySteps, type StoreStep } from './steps.ts'
@@ -32,12 +34,12 @@ export interface LoopComponents {
 }
 
 /**
- * A transaction takes no further slot after this many changes. With the changes of the last slot it stays within the
- * store's limit of 200.
+ * A round takes no further slot after this many changes. With the changes of the last slot, a transaction stays within
+ * the store's limit of 200.
  */
 const CHANGE_BUDGET = 150
 
-/** Limit of slots per transaction. Deciding on them takes a few milliseconds. */
+/** Limit of slots, and of services, per round. Deciding on them takes a few milliseconds. */
 const SLOT_BUDGET = 500
 
 /** Limit of changes per slot and transaction. The remaining changes follow in a later transaction. */
@@ -57,9 +59,12 @@ interface WriteContext extends ModeContext {
   readonly view: WriteView
 }
 
+/** What is left of a round. All its transactions share it. */
 interface Budget {
   changes: number
   slots: number
+  /** Returns true if the current transaction has no room for more bytes. */
+  isFull: () => boolean
 }
 
 /** A timer belongs to a whole service or to one slot. */
@@ -85,22 +90,22 @@ class ServiceLoop extends RoundLoop {
   }
 
   protected follow(): readonly Cleanup[] {
-    const unsubscribe = this.#components.store.onCommit((commit) => this.#onCommit(commit))
-    this.#components.store.view((view) => {
-      for (const service of view.list('service')) if (this.#mode.handles(service)) this.#reread(service.id)
-    })
-    return [unsubscribe, () => this.#timers.clear(), () => this.#services.clear(), () => this.#queue.clear()]
+    this.onChange((change) => this.#onChange(change)).replay('service')
+    return [() => this.#timers.clear(), () => this.#services.clear(), () => this.#queue.clear()]
+  }
+
+  protected override retry({ id }: FaultObject): void {
+    this.#queue.add(id)
+    this.wake()
   }
 
   // Events.
 
-  #onCommit({ changes }: Commit): void {
-    for (const change of changes) {
-      if (change.kind === 'task') this.#onTask(change as Change<'task'>)
-      else if (change.kind === 'service') this.#onService(change as Change<'service'>)
-      else if (change.kind === 'node') this.#onNode(change as Change<'node'>)
-      else if (change.kind === 'volume') this.#onVolume(change as Change<'volume'>)
-    }
+  #onChange(change: Change): void {
+    if (change.kind === 'task') this.#onTask(change as Change<'task'>)
+    else if (change.kind === 'service') this.#onService(change as Change<'service'>)
+    else if (change.kind === 'node') this.#onNode(change as Change<'node'>)
+    else if (change.kind === 'volume') this.#onVolume(change as Change<'volume'>)
     if (this.#queue.size > 0) this.wake()
   }
 
@@ -180,30 +185,37 @@ class ServiceLoop extends RoundLoop {
 
   // Work.
 
-  /** Runs one transaction. */
-  protected async round(): Promise<void> {
-    const taken: string[] = []
-    try {
-      await this.#components.store.update((view) => this.#reconcile(view, taken))
-    } catch (error) {
-      for (const id of taken) this.#resetService(id)
-      throw error
-    }
+  protected async round(signal: AbortSignal): Promise<void> {
+    const budget: Budget = { changes: CHANGE_BUDGET, slots: SLOT_BUDGET, isFull: () => false }
+    const ids = [...this.#queue.values().take(SLOT_BUDGET)]
+    await whenAllEnded(ids.map((id) => this.#reconcile(id, budget, signal)))
     if (this.#queue.size > 0) this.wake()
   }
 
-  #reconcile(view: WriteView, taken: string[]): void {
-    const budget: Budget = { changes: CHANGE_BUDGET, slots: SLOT_BUDGET }
-    for (const id of [...this.#queue]) {
-      if (budget.changes <= 0 || budget.slots <= 0) return
+  /** Runs one transaction for the service, unless the services before it have spent the budget. */
+  async #reconcile(id: string, budget: Budget, signal: AbortSignal): Promise<void> {
+    let outcome = 'waits' as 'waits' | 'begun' | 'done'
+    const write = (view: WriteView, isFull: () => boolean): void => {
+      budget.isFull = isFull
+      if (isSpent(budget)) return
+      outcome = 'begun'
       this.#queue.delete(id)
-      taken.push(id)
       const service = view.get('service', id)
       const state = this.#services.get(id)
-      if (service === undefined || state === undefined || !this.#mode.handles(service)) continue
-      if (this.#reconcileService(view, service, state, budget)) continue
+      const isGone = service === undefined || state === undefined || !this.#mode.handles(service)
+      if (isGone || this.#reconcileService(view, service, state, budget)) outcome = 'done'
       // Moved to the end of the queue, so that a large service does not delay small ones.
-      this.#queue.add(id)
+      else this.#queue.add(id)
+    }
+    try {
+      const isCommitted = await this.updateObject({ type: 'service', id }, write, signal)
+      if (!isCommitted) {
+        this.#resetService(id)
+        this.#queue.delete(id)
+      } else if (outcome === 'done') this.bulkhead.forget(id)
+    } catch (error) {
+      if (outcome !== 'waits') this.#resetService(id)
+      throw error
     }
   }
 
@@ -220,9 +232,7 @@ class ServiceLoop extends RoundLoop {
     if (this.#maybeRollBack(view, service, state, budget)) return false
     if (state.unread) this.#readKeys(view, service, state)
     if (!this.#decideSlots(view, service, state, budget)) return false
-    const balanced = this.#mode.balance(this.#context(view, service), state, Math.max(0, budget.changes))
-    this.#apply(view, balanced.steps, budget)
-    if (!balanced.done) return false
+    if (!this.#balance(view, service, state, budget)) return false
     if (!this.#move(view, service, state, budget)) return false
     return !this.#mode.updates || this.#update(view, service, state, budget)
   }
@@ -251,11 +261,21 @@ class ServiceLoop extends RoundLoop {
   #decideSlots(view: WriteView, service: Service, state: ServiceState, budget: Budget): boolean {
     const context = this.#context(view, service)
     for (const key of state.dirty) {
-      if (budget.changes <= 0 || budget.slots <= 0) return false
+      if (isSpent(budget)) return false
       state.dirty.delete(key)
       this.#applyDecision(context, state, key, this.#mode.decide(context, key, false), budget)
     }
     return true
+  }
+
+  #balance(view: WriteView, service: Service, state: ServiceState, budget: Budget): boolean {
+    const context = this.#context(view, service)
+    while (!isSpent(budget)) {
+      const steps = this.#mode.balance(context, state)
+      if (steps === undefined) return true
+      this.#apply(view, steps, budget)
+    }
+    return false
   }
 
   #applyDecision(
@@ -289,7 +309,7 @@ class ServiceLoop extends RoundLoop {
     const context = this.#context(view, service)
     for (const key of [...state.queued].sort(byKey)) {
       if (state.busy.size >= limit) break
-      if (budget.changes <= 0) return false
+      if (isSpent(budget)) return false
       this.#applyDecision(context, state, key, this.#mode.decide(context, key, true), budget)
     }
     return true
@@ -304,7 +324,7 @@ class ServiceLoop extends RoundLoop {
     this.#setTimer(timerKey(service.id), decision.wakeAtMs)
     if (decision.service !== undefined) this.#apply(view, [{ type: 'service', service: decision.service }], budget)
     for (const key of decision.replace) {
-      if (budget.changes <= 0) return false
+      if (isSpent(budget)) return false
       this.#replace(view, service, state, key, budget)
     }
     return true
@@ -356,6 +376,10 @@ class ServiceLoop extends RoundLoop {
     this.#services.set(serviceId, newState(serviceId))
     this.#queue.add(serviceId)
   }
+}
+
+function isSpent({ changes, slots, isFull }: Budget): boolean {
+  return changes <= 0 || slots <= 0 || isFull()
 }
 
 function changesWhatMayRun(before: Service, after: Service): boolean {

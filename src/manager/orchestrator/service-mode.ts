@@ -55,10 +55,6 @@ export interface ModeStrategy {
   decide(context: ModeContext, key: SlotKey, hasTurn: boolean): KeyDecision
   /** Creates a task with the current spec for a slot whose task is outdated. */
   replace(context: ModeContext, key: SlotKey): CreateStep
-  /** Adds or removes slots with at most `limit` changes. `done` is false when there is more to do. */
-  balance(
-    context: ModeContext,
-    slotState: ServiceSlots,
-    limit: number,
-  ): { readonly steps: readonly StoreStep[]; readonly done: boolean }
+  /** Adds or removes one slot. Returns undefined if the service has the right slots. */
+  balance(context: ModeContext, slotState: ServiceSlots): readonly StoreStep[] | undefined
 }

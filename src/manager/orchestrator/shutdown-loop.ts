@@ -43,16 +43,13 @@ export class ShutdownLoop extends RoundLoop {
   }
 
   protected follow(): readonly Cleanup[] {
-    const { store, clock, programmed } = this.#components
+    const { clock, programmed } = this.#components
     this.#announcements.clear()
     this.#startDeadlineMs = clock.monotonicMs() + CLUSTER_START_TIMEOUT_MS
-    store.view((view) => {
-      for (const { id } of view.list('node')) this.#track(view, id)
-    })
+    this.onChange(({ kind, object }, view) => {
+      if (kind === 'node') this.#track(view, object.id)
+    }).replay('node')
     return [
-      store.onCommit(({ changes }) => {
-        for (const { kind, object } of changes) if (kind === 'node') store.view((view) => this.#track(view, object.id))
-      }),
       programmed.onChange(() => {
         if (this.#announcements.size > 0) this.wake()
       }),

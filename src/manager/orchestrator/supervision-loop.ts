@@ -18,7 +18,7 @@ import { findEarlierDatabase } from '../volumes/index.ts'
 export function createSupervisionLoop(components: LoopComponents): LeaderLoop {
   return createKeyedLoop(components, {
     name: 'supervision',
-    initial: listServiceIds,
+    keyType: 'service',
     follow(change, view, mark) {
       for (const id of listConcerned(change, view)) mark(id)
     },

@@ -31,14 +31,34 @@ export function hasBtrfs(node: Node): boolean {
   return hasPlugin(node.description?.engine?.plugins, 'Volume', protocol.REPLICATED)
 }
 
-/** Returns the ids of the volumes of each group that the node owns. */
-export function findGroups(view: ReadView, ownerId: string, findUsers: FindUsers): readonly (readonly string[])[] {
+/**
+ * Returns the ids of the volumes of each group that the node owns.
+ *
+ * @param onError gets the volumes whose users cannot be found. Their groups may be incomplete, and are left out
+ */
+export function findGroups(
+  view: ReadView,
+  ownerId: string,
+  findUsers: FindUsers,
+  onError?: (volumeId: string, error: unknown) => void,
+): readonly (readonly string[])[] {
+  const failedIds = new Set<string>()
+  const findUsersOrNone: FindUsers = (volume) => {
+    try {
+      return findUsers(volume)
+    } catch (error) {
+      if (onError === undefined) throw error
+      onError(volume.id, error)
+      failedIds.add(volume.id)
+      return []
+    }
+  }
   const owned = view
     .byName('volume', volumeKeys.node(ownerId))
     .filter((each) => each.nodeId === ownerId && isReplicated(each))
   const groups = new Map(owned.map(({ id }) => [id, [id]]))
   for (const volume of owned) {
-    const tasks = findUsers(volume)
+    const tasks = findUsersOrNone(volume)
     // Without a service, as after `stack rm`, the volumes stay together.
     const partners = tasks.length > 0 ? tasks.flatMap(({ volumeIds }) => volumeIds) : [volume.replication?.terms?.group]
     for (const partner of partners) {
@@ -49,7 +69,7 @@ export function findGroups(view: ReadView, ownerId: string, findUsers: FindUsers
       for (const id of other) groups.set(id, own)
     }
   }
-  return [...new Set(groups.values())].map((ids) => ids.sort())
+  return [...new Set(groups.values())].filter((ids) => !ids.some((id) => failedIds.has(id))).map((ids) => ids.sort())
 }
 
 /** Returns the tasks that use the volume. For a slot without a running task, that is its last task. */

@@ -9,19 +9,22 @@ import type { Random } from '../../shared/base/random.ts'
 import {
   Arbiter,
   type Group,
+  type RequestedLeases,
   type Review,
   type VolumeObservation,
   listReceivers,
 } from '../../shared/replication/index.ts'
 import type { RaftNode } from '../raft/contract.ts'
-import { RoundLoop, type Cleanup } from '../round-loop.ts'
-import { volumeKeys, type Commit, type ReadView, type Store, type WriteView } from '../store/index.ts'
+import { RoundLoop, whenAllEnded, type Cleanup } from '../round-loop.ts'
+import { volumeKeys, type ReadView, type Store, type WriteView } from '../store/index.ts'
 import { abortOperation, startOperation } from '../volumes/operations.ts'
 import { createUserFinder, describeNodes, findGroups, isReplicated, toGroup, type ReviewContext } from './groups.ts'
-import { ReplicaNeeds } from './needs.ts'
+import { listVolumeNeeds, ReplicaNeeds } from './needs.ts'
 
 /** While an owner is silent, its volumes are reviewed at this interval. Otherwise its renewals cause the reviews. */
 const SILENT_ROUND_MS = 500
+/** Nodes renew much more often than this. So a fault that has not recurred within this time has ended. */
+const RENEWAL_FAULT_MS = 30_000
 
 export interface ReplicationLoopComponents {
   readonly store: Store
@@ -58,26 +61,17 @@ export class ReplicationLoop extends RoundLoop {
   }
 
   protected override follow(): readonly Cleanup[] {
-    const { store, raft, clock, recoveredAtMs, issueTicket } = this.#components
+    const { raft, clock, recoveredAtMs, issueTicket } = this.#components
     const arbiter = new Arbiter(clock.monotonicMs(), recoveredAtMs)
     this.#reign = { term: raft.status().term, arbiter, needs: new ReplicaNeeds(issueTicket) }
     this.#downSinceMs.clear()
     this.#volumeIds.clear()
-    store.view((view) => {
-      for (const { id } of view.list('node')) this.#noteNode(view, id)
-      for (const { id } of view.list('volume')) this.#noteVolume(view, id)
-    })
-    return [store.onCommit((commit) => this.#noteCommit(commit)), () => (this.#reign = undefined)]
-  }
-
-  #noteCommit({ changes }: Commit): void {
-    this.#components.store.view((view) => {
-      for (const { kind, object } of changes) {
-        if (kind === 'node') this.#noteNode(view, object.id)
-        if (kind === 'volume') this.#noteVolume(view, object.id)
-        if (this.#volumeIds.has(object.id) || (kind === 'node' && this.#volumeIds.size > 0)) this.wake()
-      }
-    })
+    this.onChange(({ kind, object }, view) => {
+      if (kind === 'node') this.#noteNode(view, object.id)
+      if (kind === 'volume') this.#noteVolume(view, object.id)
+      if (this.#volumeIds.has(object.id) || (kind === 'node' && this.#volumeIds.size > 0)) this.wake()
+    }).replay('node', 'volume')
+    return [() => (this.#reign = undefined)]
   }
 
   #noteNode(view: ReadView, nodeId: string): void {
@@ -88,16 +82,19 @@ export class ReplicationLoop extends RoundLoop {
   #noteVolume(view: ReadView, volumeId: string): void {
     const volume = view.get('volume', volumeId)
     if (volume?.replication?.ownerId || isReplicated(volume)) this.#volumeIds.add(volumeId)
-    else if (this.#volumeIds.delete(volumeId)) this.#reign?.arbiter.forget(volumeId)
+    else if (this.#volumeIds.delete(volumeId)) {
+      this.#reign?.arbiter.forget(volumeId)
+      this.bulkhead.forget(volumeId)
+    }
   }
 
   protected override async round(signal: AbortSignal): Promise<void> {
     const { store } = this.#components
     const volumes = store.view((view) => [...this.#volumeIds].flatMap((id) => view.get('volume', id) ?? []))
     const retired = volumes.filter((volume) => !isReplicated(volume))
-    await Promise.all([
+    await whenAllEnded([
       this.#review(volumes, signal),
-      ...retired.map(({ id }) => store.update((view) => retireRecord(view, id), signal)),
+      ...retired.map(({ id }) => this.updateObject({ type: 'volume', id }, (view) => retireRecord(view, id), signal)),
     ])
   }
 
@@ -107,28 +104,57 @@ export class ReplicationLoop extends RoundLoop {
    * @throws unavailable `not-leader`
    */
   async renew(nodeId: string, request: RenewRequest, signal: AbortSignal): Promise<RenewResponse> {
-    const { store, raft, clock, recoveredAtMs } = this.#components
+    const { store, raft, recoveredAtMs } = this.#components
     const reign = this.#need()
     const findVolumes = (): readonly Volume[] =>
       store.view((view) => view.byName('volume', volumeKeys.node(nodeId))).filter(isReplicated)
-    const find = (id: string): Volume | undefined => store.view((view) => view.get('volume', id))
-    const requestedLeases = reign.arbiter.hear(nodeId, request, (id) => findRecord(find(id)), clock.monotonicMs())
+    const requestedLeases = this.#hear(reign, nodeId, request)
     reign.needs.hear(nodeId, request.needs)
     await this.#review(findVolumes(), signal)
     await raft.readIndex(signal)
-    // `readIndex` also succeeds on a follower. The new leader would know nothing of this lease.
+    // `readIndex` also succeeds on a follower. The new leader would know nothing of this lease, nor would a new reign.
     const { role, term } = raft.status()
-    if (role !== 'leader' || term !== reign.term) throw notLeader()
-    const renewals = findVolumes().flatMap((volume): Renewal[] => {
-      const record = findRecord(volume)
-      if (record === undefined || !takesPart(record, nodeId)) return []
-      const leaseMs = reign.arbiter.grant(requestedLeases, volume.id, record)
-      const { id: volumeId, name, dataId, generation } = volume
-      return [{ volumeId, record, leaseMs, name, dataId, generation }]
-    })
+    if (role !== 'leader' || term !== reign.term || reign !== this.#reign) throw notLeader()
+    const renewals = findVolumes().flatMap(
+      (volume) => this.#noting(volume.id, () => toRenewal(reign, requestedLeases, volume, nodeId)) ?? [],
+    )
     const copied = findVolumes().filter(({ replication }) => replication && listReceivers(replication).includes(nodeId))
-    const needs = store.view((view) => reign.needs.listFor(view, nodeId, copied))
-    return { renewals, ...findObsoleteHoldings(request.held, find, nodeId, recoveredAtMs), recoveredAtMs, needs }
+    const needed = copied.flatMap(
+      (volume) => this.#noting(volume.id, () => store.view((view) => listVolumeNeeds(view, volume))) ?? [],
+    )
+    const find = (id: string): Volume | undefined => store.view((view) => view.get('volume', id))
+    const obsolete = request.held.flatMap(
+      (id) => this.#noting(id, () => findObsoleteHoldings([id], find, nodeId, recoveredAtMs)) ?? [],
+    )
+    const dropped = obsolete.flatMap((each) => each.dropped)
+    const unknown = obsolete.flatMap((each) => each.unknown)
+    return { renewals, dropped, unknown, recoveredAtMs, needs: reign.needs.listFor(nodeId, needed) }
+  }
+
+  /** Passes each volume's reports to the arbiter. A volume for which that fails gets no lease. */
+  #hear({ arbiter }: Reign, nodeId: string, request: RenewRequest): RequestedLeases {
+    const { store, clock } = this.#components
+    const find = (id: string): Replication | undefined => findRecord(store.view((view) => view.get('volume', id)))
+    const hear = (reports: Partial<RenewRequest>): RequestedLeases =>
+      arbiter.hear(nodeId, { ...request, owned: [], copies: [], ...reports }, find, clock.monotonicMs())
+    for (const report of request.copies) this.#noting(report.volumeId, () => hear({ copies: [report] }))
+    return new Map(
+      request.owned.flatMap((report) => [...(this.#noting(report.volumeId, () => hear({ owned: [report] })) ?? [])]),
+    )
+  }
+
+  /**
+   * Runs a part of a renewal for one volume. Returns undefined if it throws, so that the response says nothing about
+   * the volume. The node's next request repeats the work.
+   */
+  #noting<T>(volumeId: string, work: () => T): T | undefined {
+    try {
+      return work()
+    } catch (error) {
+      const site = { part: 'renewal of leases', object: { type: 'volume', id: volumeId } } as const
+      this.#components.store.faults.note(site, error, RENEWAL_FAULT_MS)
+      return undefined
+    }
   }
 
   /**
@@ -173,29 +199,50 @@ export class ReplicationLoop extends RoundLoop {
     return { nodes, voters, wallMs: store.clock.wallMs(), needs: this.#need().needs, findUsers: createUserFinder(view) }
   }
 
-  /** Reviews all groups of these volumes' owners. Only those that change get a transaction. */
+  /**
+   * Reviews all groups of these volumes' owners. Only those that change get a transaction. A group whose review fails
+   * keeps its records, and so its leases.
+   */
   async #review(volumes: readonly Volume[], signal: AbortSignal): Promise<void> {
     if (volumes.length === 0) return
     const { store, clock } = this.#components
     const { arbiter } = this.#need()
-    const changing = store.view((view) => {
-      const around = this.#survey(view)
-      const ownerIds = new Set(volumes.map(({ nodeId }) => nodeId))
-      const groups = [...ownerIds].flatMap((ownerId) => findGroups(view, ownerId, around.findUsers))
-      return groups.filter((volumeIds) => {
-        const group = toGroup(view, volumeIds, around)
-        if (group === undefined) return false
-        const { records, start, dueInMs } = arbiter.review(group, clock.monotonicMs())
-        this.wakeWithin(Math.max(dueInMs, SILENT_ROUND_MS))
-        return records.size > 0 || start !== undefined
-      })
-    })
+    const failedIds = new Set<string>()
+    const fail = (id: string, error: unknown): void => {
+      failedIds.add(id)
+      this.bulkhead.fail({ type: 'volume', id }, error)
+    }
+    const around = store.view((view) => this.#survey(view))
+    const ownerIds = new Set(volumes.map(({ nodeId }) => nodeId))
+    const groups = store.view((view) => [...ownerIds].flatMap((id) => findGroups(view, id, around.findUsers, fail)))
     const write = (view: WriteView, volumeIds: readonly string[]): void => {
       const group = toGroup(view, volumeIds, this.#survey(view))
       if (group !== undefined && this.#reign?.arbiter === arbiter)
         this.#apply(view, group, arbiter.review(group, clock.monotonicMs()))
     }
-    await Promise.all(changing.map((volumeIds) => store.update((view) => write(view, volumeIds), signal)))
+    const changing = groups.filter((volumeIds) => {
+      try {
+        return store.view((view) => this.#needsChange(toGroup(view, volumeIds, around)))
+      } catch (error) {
+        for (const id of volumeIds) fail(id, error)
+        return false
+      }
+    })
+    await whenAllEnded(
+      changing.map(async (volumeIds) => {
+        const failure = await store.attempt((view) => write(view, volumeIds), signal)
+        if (failure !== undefined && this.#reign?.arbiter === arbiter)
+          for (const id of volumeIds) fail(id, failure.error)
+      }),
+    )
+    for (const id of groups.flat()) if (!failedIds.has(id)) this.bulkhead.forget(id)
+  }
+
+  #needsChange(group: Group | undefined): boolean {
+    if (group === undefined) return false
+    const { records, start, dueInMs } = this.#need().arbiter.review(group, this.#components.clock.monotonicMs())
+    this.wakeWithin(Math.max(dueInMs, SILENT_ROUND_MS))
+    return records.size > 0 || start !== undefined
   }
 
   #apply(view: WriteView, group: Group, { records, start }: Review): void {
@@ -229,6 +276,18 @@ export class ReplicationLoop extends RoundLoop {
 }
 
 const notLeader = (): Error => unavailable('not-leader', 'this manager is no longer the leader')
+
+function toRenewal(
+  { arbiter }: Reign,
+  requested: RequestedLeases,
+  volume: Volume,
+  nodeId: string,
+): Renewal | undefined {
+  const record = findRecord(volume)
+  if (record === undefined || !takesPart(record, nodeId)) return undefined
+  const { id: volumeId, name, dataId, generation } = volume
+  return { volumeId, record, leaseMs: arbiter.grant(requested, volumeId, record), name, dataId, generation }
+}
 
 /** Returns undefined from the commit of an operation until the record has followed it. */
 function findRecord(volume: Volume | undefined): Replication | undefined {

@@ -29,6 +29,10 @@ function listNeeds({ spec }: Task): readonly TaskNeed[] {
   return [TaskNeed.create({ image, registryAuth }), ...mounted, ...ofMounts]
 }
 
+export function listVolumeNeeds(view: ReadView, volume: Volume): readonly TaskNeed[] {
+  return groupOf(view, volume).tasks.flatMap(listNeeds)
+}
+
 const keyOf = ({ image, hostPath }: TaskNeed): string => (image === '' ? `host path ${hostPath}` : `image ${image}`)
 
 /** Remembers what the nodes have reported to this leader. */
@@ -50,8 +54,7 @@ export class ReplicaNeeds {
   }
 
   /** Returns what a node must have for its replicas. It gets credentials only for the images that it lacks. */
-  listFor(view: ReadView, nodeId: string, copied: readonly Volume[]): TaskNeeds {
-    const needs = copied.flatMap((volume) => groupOf(view, volume).tasks.flatMap(listNeeds))
+  listFor(nodeId: string, needs: readonly TaskNeed[]): TaskNeeds {
     const items = [...new Map(needs.map((need) => [keyOf(need), need]))].slice(0, MAX_NEEDS).map(([key, need]) => {
       if (this.#reports.get(nodeId)?.get(key) === '') return { ...need, registryAuth: '' }
       const digest = need.image.split('@')[1]

@@ -99,6 +99,8 @@ export class SchedulerCore {
     pluginOf: (networkId) => this.#networks.get(networkId)?.plugin,
   }
   #nowMs = 0
+  /** The group or the bound task that `decide` is working on. */
+  #current: TaskGroup | Task | undefined
   readonly #sharingLimit: number
 
   /** @param sharingLimit differs from SHARING_LIMIT only in tests; it does not affect the decisions */
@@ -204,6 +206,7 @@ export class SchedulerCore {
    */
   decide(nowMs: number, limit: number): Decisions {
     this.#nowMs = nowMs
+    this.#current = undefined
     this.#ledger.catchUp()
     for (const taskId of this.#backoffs.expire(nowMs)) {
       const waiting = this.#boundTasks.get(taskId) ?? this.#groups.get(taskId)
@@ -219,10 +222,18 @@ export class SchedulerCore {
     return { assignments, refusals, more: assignments.length >= limit }
   }
 
+  /** After `decide` has thrown, returns the waiting tasks that it was working on. This core is then unusable. */
+  listInterruptedTasks(): readonly string[] {
+    if (this.#current === undefined) return []
+    return this.#current instanceof TaskGroup ? this.#current.taskIds() : [this.#current.id]
+  }
+
   #largestFirst(): readonly { readonly group: TaskGroup }[] {
     const sized: { readonly group: TaskGroup; readonly size: number }[] = []
-    for (const group of this.#groups.values())
+    for (const group of this.#groups.values()) {
+      this.#current = group
       if (group.stuckAt !== this.#table.sequence) sized.push({ group, size: this.#sizeOf(group.requirement) })
+    }
     return sized.sort((left, right) => right.size - left.size)
   }
 
@@ -230,6 +241,7 @@ export class SchedulerCore {
     for (const waiting of this.#boundTasks.values()) {
       if (assignments.length >= limit) return
       const { task, binding } = waiting
+      this.#current = task
       const entry = this.#table.entry(targetOf(waiting))
       if (waiting.stuckAt === (entry?.changedAt ?? 0)) continue
       waiting.stuckAt = entry?.changedAt ?? 0
@@ -272,6 +284,7 @@ export class SchedulerCore {
   }
 
   #decideGroup(group: TaskGroup, assignments: Assignment[], refusals: Refusal[], limit: number): void {
+    this.#current = group
     const { requirement } = group
     const service = { id: requirement.serviceId, replicas: this.#replicas.get(requirement.serviceId) ?? 0 }
     const shares = this.#sharesCandidates(group)

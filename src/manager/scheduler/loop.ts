@@ -1,29 +1,21 @@
 /** Runs the scheduler on the leader: passes changes of the store to the core and writes its decisions. */
 import { StoredTaskCause, TaskState, type Task } from '../../../proto/gen/objects.ts'
 import type { Clock } from '../../shared/base/clock.ts'
+import type { FaultObject } from '../../shared/base/faults.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import { newClusterObjectId } from '../../shared/base/ids.ts'
 import type { Random } from '../../shared/base/random.ts'
 import { listDataMounts } from '../../shared/service-spec/data-mounts.ts'
 import { chooseHostname } from '../identity/index.ts'
-import { findEstimate, NO_SAMPLES, takesTasks } from '../placement/index.ts'
-import { RoundLoop, type Cleanup } from '../round-loop.ts'
-import type { WriteView } from '../store/contract.ts'
-import {
-  MAX_TRANSACTION_CHANGES,
-  batch,
-  type Change,
-  type Commit,
-  type LeaderLoop,
-  type ReadView,
-  type Store,
-} from '../store/index.ts'
+import { NO_SAMPLES, takesTasks } from '../placement/index.ts'
+import { RoundLoop, whenAllEnded, type Cleanup } from '../round-loop.ts'
+import type { Change, ChangeFeed, LeaderLoop, ReadView, Store, WriteView } from '../store/index.ts'
 import type { SampleFeed } from '../usage.ts'
 import { bindingOf, claimVolumes, hasRemoteDatabase, findEarlierDatabase } from '../volumes/index.ts'
 import { SchedulerCore, type Assignment, type Decisions, type Refusal } from './core.ts'
 import { needsRoom } from '../task-rules/predecessor.ts'
 import { isStuck } from '../task-rules/task-life.ts'
-import { loadCore } from './load.ts'
+import { applyChange, isKind, KINDS_BEFORE_TASKS, listRecentFailures } from './load.ts'
 
 export interface SchedulerComponents {
   readonly store: Store
@@ -55,13 +47,16 @@ class SchedulerLoop extends RoundLoop {
   /** Pending tasks with volumes. Their bindings are computed at the start of a round. */
   readonly #withVolumes = new Set<string>()
   #bindingsChanged = false
+  /** Pending tasks whose scheduling has failed. The core does not see them until their retry. */
+  readonly #held = new Set<string>()
+  #feed: ChangeFeed | undefined
   /** The newest unwritten reason of each group. */
   readonly #refusals = new Map<string, Refusal>()
   /** When the last reason of each group was written. */
   readonly #explainedAtMs = new Map<string, number>()
 
   constructor({ store, clock, logger, random, usage }: SchedulerComponents) {
-    super({ clock, logger }, { name: 'scheduler', retryMs: RETRY_DELAY_MS })
+    super({ store, clock, logger }, { name: 'scheduler', retryMs: RETRY_DELAY_MS })
     this.#store = store
     this.#clock = clock
     this.#random = random
@@ -69,24 +64,46 @@ class SchedulerLoop extends RoundLoop {
   }
 
   protected follow(): readonly Cleanup[] {
-    this.#store.view((view) => this.#load(view))
-    const unsubscribe = this.#store.onCommit((commit) => this.#take(commit))
+    this.#held.clear()
+    this.#feed = this.onChange((change, view) => this.#take(change, view))
+    this.#load()
     const stopSamples = this.#usage?.onSample((nodeId, sample) => {
       this.#core.setSample(nodeId, sample)
       if (this.#core.nextRetryAtMs < Infinity) this.wakeWithin(RETRY_DELAY_MS)
     })
-    return [unsubscribe, () => stopSamples?.(), () => this.#refusals.clear(), () => this.#explainedAtMs.clear()]
+    return [() => stopSamples?.(), () => this.#refusals.clear(), () => this.#explainedAtMs.clear()]
   }
 
-  #load(view: ReadView): void {
-    const now = { monotonicMs: this.#clock.monotonicMs(), wallMs: this.#clock.wallMs() }
+  #load(): void {
+    this.#core = new SchedulerCore()
     this.#withVolumes.clear()
-    const samples = this.#usage?.samples() ?? NO_SAMPLES
-    this.#core = loadCore(view, samples, now, (core, task) => this.#setTask(task, now.monotonicMs, core))
+    this.#feed?.replay(...KINDS_BEFORE_TASKS)
+    for (const [nodeId, sample] of this.#usage?.samples() ?? NO_SAMPLES) this.#core.setSample(nodeId, sample)
+    this.#feed?.replay('task')
+    const nowMs = this.#clock.monotonicMs()
+    for (const { task, agoMs } of this.#store.view((view) => listRecentFailures(view, this.#clock.wallMs())))
+      this.#attempt(task.id, () => this.#core.noteFailure(task, nowMs - agoMs))
   }
 
-  #setTask(task: Task, nowMs: number, core = this.#core): void {
+  #take(change: Change, view: ReadView): void {
+    const removed = change.type === 'remove'
+    if (change.kind !== 'task' || removed) this.#bindingsChanged = true
+    if (!isKind(change, 'task')) applyChange(this.#core, view, change)
+    else if (!removed) this.#setTask(change.object)
+    else {
+      this.#held.delete(change.object.id)
+      this.#core.removeTask(change.object.id)
+    }
+    if (this.#core.pendingCount > 0 || this.#withVolumes.size > 0) this.wake()
+  }
+
+  #setTask(task: Task): void {
     const waits = task.status?.state === TaskState.PENDING && task.desiredState <= TaskState.COMPLETE
+    if (waits && this.#held.has(task.id)) return
+    if (!waits) {
+      this.#held.delete(task.id)
+      this.bulkhead.forget(task.id)
+    }
     const isServer = hasRemoteDatabase(task)
     this.#bindingsChanged ||= isServer
     if (waits && (isServer || listDataMounts(task.spec).length > 0)) {
@@ -95,7 +112,7 @@ class SchedulerLoop extends RoundLoop {
       return
     }
     this.#withVolumes.delete(task.id)
-    core.setTask(task, nowMs)
+    this.#core.setTask(task, this.#clock.monotonicMs())
   }
 
   #bindTasks(view: ReadView): void {
@@ -103,36 +120,33 @@ class SchedulerLoop extends RoundLoop {
     for (const id of this.#withVolumes) {
       const task = view.get('task', id)
       if (task === undefined) this.#withVolumes.delete(id)
-      else this.#core.setTask(task, this.#clock.monotonicMs(), bindingOf(view, task))
+      else this.#attempt(id, () => this.#core.setTask(task, this.#clock.monotonicMs(), bindingOf(view, task)))
     }
   }
 
-  #take(commit: Commit): void {
-    const nowMs = this.#clock.monotonicMs()
-    for (const change of commit.changes) this.#takeChange(change, nowMs)
-    if (this.#core.pendingCount > 0 || this.#withVolumes.size > 0) this.wake()
+  /** Runs work for one task, and holds the task back if that throws. */
+  #attempt(taskId: string, work: () => void): void {
+    try {
+      work()
+    } catch (error) {
+      this.bulkhead.fail({ type: 'task', id: taskId }, error)
+      this.#hold(taskId)
+    }
   }
 
-  #takeChange(change: Change, nowMs: number): void {
-    const removed = change.type === 'remove'
-    if (change.kind !== 'task' || removed) this.#bindingsChanged = true
-    if (!removed && (change.kind === 'service' || change.kind === 'estimate')) {
-      const { id } = change.object
-      this.#store.view((view) => this.#core.setEstimate(id, findEstimate(view, id)))
-    }
-    if (isKind(change, 'task')) {
-      if (removed) this.#core.removeTask(change.object.id)
-      else this.#setTask(change.object, nowMs)
-    } else if (isKind(change, 'node')) {
-      if (removed) this.#core.removeNode(change.object.id)
-      else this.#core.setNode(change.object)
-    } else if (isKind(change, 'service')) {
-      if (removed) this.#core.removeService(change.object.id)
-      else this.#core.setService(change.object)
-    } else if (isKind(change, 'network')) {
-      if (removed) this.#core.removeNetwork(change.object.id)
-      else this.#core.setNetwork(change.object)
-    } else if (isKind(change, 'cluster')) this.#core.setStrategy(change.object.spec?.schedulerStrategy ?? '')
+  #hold(taskId: string): void {
+    if (this.#store.view((view) => view.get('task', taskId))?.status?.state !== TaskState.PENDING) return
+    this.#held.add(taskId)
+    this.#withVolumes.delete(taskId)
+    this.#core.removeTask(taskId)
+  }
+
+  protected override retry({ id }: FaultObject): void {
+    const task = this.#store.view((view) => view.get('task', id))
+    this.#held.delete(id)
+    if (task === undefined) this.bulkhead.forget(id)
+    else this.#attempt(id, () => this.#setTask(task))
+    this.wake()
   }
 
   /** Changes that arrive while the decisions are written are handled in the next round. */
@@ -144,43 +158,54 @@ class SchedulerLoop extends RoundLoop {
     const { nextRetryAtMs } = this.#core
     if (nextRetryAtMs < Infinity) this.wakeWithin(nextRetryAtMs - this.#clock.monotonicMs())
     for (const refusal of refusals) this.#refusals.set(refusal.group, refusal)
-    const writes: Promise<void>[] = []
-    for (let at = 0; at < assignments.length; at += MAX_TRANSACTION_CHANGES)
-      writes.push(this.#write(assignments.slice(at, at + MAX_TRANSACTION_CHANGES), signal))
-    const results = await Promise.allSettled(writes)
-    await this.#explain(signal)
-    for (const result of results) if (result.status === 'rejected') throw result.reason
+    try {
+      await whenAllEnded(assignments.map((assignment) => this.#write(assignment, signal)))
+    } finally {
+      await this.#explain(signal)
+    }
   }
 
   #decide(): Decisions {
     try {
       return this.#core.decide(this.#clock.monotonicMs(), ROUND_LIMIT)
     } catch (error) {
-      // Only a bug gets here. The core may be half updated, so the next round needs a new one.
-      this.#store.view((view) => this.#load(view))
+      const taskIds = this.#core.listInterruptedTasks()
+      for (const id of taskIds) {
+        this.bulkhead.fail({ type: 'task', id }, error)
+        this.#held.add(id)
+      }
+      // The core may be half updated, so the next round needs a new one.
+      this.#load()
+      if (taskIds.length === 0) throw error
+      return { assignments: [], refusals: [], more: true }
+    }
+  }
+
+  async #write(assignment: Assignment, signal: AbortSignal): Promise<void> {
+    const { taskId } = assignment
+    let isValid = false as boolean
+    const write = (view: WriteView): void => {
+      isValid = writeAssignment(view, assignment, this.#clock.wallMs(), () => newClusterObjectId(this.#random))
+    }
+    try {
+      const isCommitted = await this.updateObject({ type: 'task', id: taskId }, write, signal)
+      if (isCommitted && isValid) return
+      this.#reject(taskId)
+      if (!isCommitted) this.#hold(taskId)
+    } catch (error) {
+      this.#reject(taskId)
       throw error
     }
   }
 
-  async #write(assignments: readonly Assignment[], signal: AbortSignal): Promise<void> {
-    let stale = assignments
-    try {
-      const nowMs = this.#clock.wallMs()
-      const newId = (): string => newClusterObjectId(this.#random)
-      const written = await batch(this.#store, assignments, (view, item) => writeAssignment(view, item, nowMs, newId), {
-        signal,
-      })
-      stale = assignments.filter((_, index) => written[index] !== true)
-    } finally {
+  /** Reverts a decision that was not written. */
+  #reject(taskId: string): void {
+    this.#store.view((view) => {
+      const task = view.get('task', taskId)
       const nowMs = this.#clock.monotonicMs()
-      this.#store.view((view) => {
-        for (const { taskId } of stale) {
-          const task = view.get('task', taskId)
-          this.#core.reject(taskId, task, nowMs, task && bindingOf(view, task))
-        }
-      })
-      if (stale.length > 0) this.wake()
-    }
+      this.#attempt(taskId, () => this.#core.reject(taskId, task, nowMs, task && bindingOf(view, task)))
+    })
+    this.wake()
   }
 
   /** Writes the reasons that are due: the first of each group immediately, later ones once per period. */
@@ -198,17 +223,17 @@ class SchedulerLoop extends RoundLoop {
     }
     if (this.#refusals.size > 0) this.wakeWithin(EXPLAIN_PERIOD_MS)
     const texts = due.flatMap((refusal) => refusal.taskIds().map((taskId) => ({ taskId, refusal })))
-    await batch(
-      this.#store,
-      texts,
-      (view, { taskId, refusal }) => writeRefusal(view, taskId, refusal, this.#clock.wallMs()),
-      { signal },
-    )
+    for (let at = 0; at < texts.length; at += ROUND_LIMIT) {
+      const queued = texts.slice(at, at + ROUND_LIMIT)
+      await whenAllEnded(queued.map(({ taskId, refusal }) => this.#writeRefusal(taskId, refusal, signal)))
+    }
   }
-}
 
-function isKind<K extends Change['kind']>(change: Change, kind: K): change is Change<K> {
-  return change.kind === kind
+  async #writeRefusal(id: string, refusal: Refusal, signal: AbortSignal): Promise<void> {
+    const write = (view: WriteView): void => writeRefusal(view, id, refusal, this.#clock.wallMs())
+    if (!(await this.updateObject({ type: 'task', id }, write, signal))) this.#hold(id)
+    else if (!this.#held.has(id)) this.bulkhead.forget(id)
+  }
 }
 
 /** Writes an assignment. Returns false if the task or the node has changed, so that it is no longer valid. */

@@ -1,5 +1,6 @@
 /** Notifies the subscribers of commits: synchronous listeners, watches, and callers that wait for an index. */
 import { resourceExhausted } from '../../shared/base/errors.ts'
+import type { Faults } from '../../shared/base/faults.ts'
 import { Waiters } from '../../shared/base/waiters.ts'
 import type { Change, Commit, ObjectKind, Watch, WatchOptions } from './contract.ts'
 import { DEFAULT_WATCH_BOUND } from './limits.ts'
@@ -8,14 +9,25 @@ export class Commits {
   readonly #listeners = new Set<(commit: Commit) => void>()
   readonly #watches = new Set<CommitQueue>()
   readonly #waiters = new Waiters<number>()
+  readonly #faults: Faults
+
+  constructor(faults: Faults) {
+    this.#faults = faults
+  }
 
   get hasSubscribers(): boolean {
     return this.#listeners.size > 0 || this.#watches.size > 0
   }
 
   onCommit(listener: (commit: Commit) => void): () => void {
-    // Wrapped in a new function, so that the same listener can subscribe twice.
-    const own = (commit: Commit): void => listener(commit)
+    const own = (commit: Commit): void => {
+      try {
+        listener(commit)
+      } catch (error) {
+        // This runs inside Raft's apply, where an error would end the process of one manager after the other.
+        this.#faults.note({ part: 'commit listener' }, error)
+      }
+    }
     this.#listeners.add(own)
     return () => this.#listeners.delete(own)
   }

@@ -5,6 +5,7 @@
  * in order, so all have the same objects at the same index. Objects are deeply readonly: a change creates a new object.
  */
 import type { Clock } from '../../shared/base/clock.ts'
+import type { Faults } from '../../shared/base/faults.ts'
 import type {
   AcmeAccount,
   AcmeCertificate,
@@ -72,12 +73,11 @@ export interface TaskQuery {
 }
 
 /**
- * A secondary index, which the code that needs it defines. The store builds it at the first lookup, and then keeps it
- * up to date. It identifies an index by its function, so define it at the top level of a module.
+ * A secondary index, which the code that needs it creates with `defineIndex`. The store builds it at the first lookup,
+ * and then keeps it up to date.
  */
 export interface StoreIndex<K extends ObjectKind> {
   readonly kind: K
-  /** Runs for each change of an object. It must depend only on the object, and must not throw. */
   readonly keysOf: (object: ObjectKinds[K]) => readonly string[]
 }
 
@@ -151,7 +151,17 @@ export interface WatchOptions {
   readonly bound?: number
 }
 
+/** The error of a transaction itself, as opposed to an error of the entry that it shares with others. */
+export interface TransactionFailure {
+  readonly error: unknown
+}
+
+/** @param isFull returns true once the transaction has half of the bytes that it may have */
+export type AttemptedWrite = (view: WriteView, isFull: () => boolean) => void
+
 export interface Store {
+  /** The contained bugs of the store, and of the code that follows or writes it. */
+  readonly faults: Faults
   /** Clock for times that are written to the store or compared with it: see RecordClock. */
   readonly clock: Clock
   view<T>(read: (view: ReadView) => T): T
@@ -166,13 +176,18 @@ export interface Store {
    * provisional version: read it again after `update` has resolved.
    */
   update<T>(write: (view: WriteView) => NotPromise<T>, signal?: AbortSignal, limits?: TransactionLimits): Promise<T>
+  /**
+   * Does the same as `update`, but resolves with the failure if the callback throws or its changes cannot be stored. It
+   * rejects only for causes that have nothing to do with this transaction, such as lost leadership or a full disk.
+   */
+  attempt(write: AttemptedWrite, signal?: AbortSignal): Promise<TransactionFailure | undefined>
   /** Runs the callback on the committed state and discards its changes. It sees them, and nobody else does. */
   draft<T>(write: (view: WriteView) => NotPromise<T>): T
   /** Runs `read` and opens a watch at the same index. */
   watch<T>(read: (view: ReadView) => T, options?: WatchOptions): { readonly initial: T; readonly watch: Watch }
   /**
-   * Calls the listener synchronously for every commit, in order. For loops that keep their own indexes. The listener
-   * must not throw or write.
+   * Calls the listener synchronously for every commit, in order. It must not write. If it throws, that is a fault, and
+   * it has missed the rest of the commit. A listener that cannot afford this uses a `ChangeFeed`.
    */
   onCommit(listener: (commit: Commit) => void): () => void
   /** Resolves when `index` is applied. */

@@ -14,22 +14,24 @@
  * - The store sets `meta` and ignores values from callers, except the version in an update, which must be the version
  *   that the caller read.
  * - Services, networks, secrets and configs have unique names.
+ * - A write that an index cannot handle is refused before it is proposed. An error of a listener never reaches Raft.
  * - After a snapshot is restored, listeners and watches receive the differences as one commit.
  *
  * The caller must:
  * - call `apply` with every committed entry, in order, once; for an entry without data only the index is recorded
  * - treat all objects as immutable
  * - write only on the leader
- * - keep transactions below 200 changes and 1 MiB, or use `batch`
+ * - keep transactions below 200 changes and 1 MiB, for example with `updateEach`
  *
  * Errors of `update`: `already-exists`, `name-conflict`, `not-found`, `out-of-sequence`, `transaction-too-large`,
- * `store-busy`, and all errors of the callback and the proposer.
+ * `index-failed`, `store-busy`, and all errors of the callback and the proposer.
  */
 export type * from './contract.ts'
-export { batch } from './batch.ts'
+export { ChangeFeed } from './change-feed.ts'
 export { LARGE_TRANSACTION, MAX_TRANSACTION_BYTES, MAX_TRANSACTION_CHANGES } from './limits.ts'
 export { framed, unframed } from './frames.ts'
+export { defineIndex, defineSelection } from './indexes.ts'
 export { objectsIn } from './restore.ts'
-export { defineSelection } from './selection.ts'
 export { createStore } from './store.ts'
-export { concernedNodes, volumeKeys } from './kinds.ts'
+export { updateEach } from './update-each.ts'
+export { concernedNodes, toFaultObject, volumeKeys } from './kinds.ts'

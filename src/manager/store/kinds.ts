@@ -1,6 +1,6 @@
 /** The kinds of objects in the store, and the names by which each can be found. */
-import type { Service } from '../../../proto/gen/objects.ts'
-import type { ObjectKind, ObjectKinds, StoreIndex } from './contract.ts'
+import type { FaultObject } from '../../shared/base/faults.ts'
+import type { ObjectKind, ObjectKinds } from './contract.ts'
 
 export interface Kind<K extends ObjectKind> {
   readonly kind: K
@@ -99,17 +99,8 @@ export const KINDS: { readonly [K in ObjectKind]: Kind<K> } = {
 
 export const KIND_ORDER: readonly ObjectKind[] = Object.values(KINDS).map(({ kind }) => kind)
 
-/** Returns the keys of all objects that the current spec uses: `network/<id>`, `secret/<id>`, `config/<id>`. */
-function serviceReferences(service: Service): readonly string[] {
-  const keys = new Set<string>()
-  const spec = service.spec
-  for (const network of spec?.task?.networks ?? []) keys.add(`network/${network.target}`)
-  for (const network of spec?.networks ?? []) keys.add(`network/${network.target}`)
-  if (spec?.task?.runtime?.$case === 'container') {
-    for (const secret of spec.task.runtime.value.secrets) keys.add(`secret/${secret.objectId}`)
-    for (const config of spec.task.runtime.value.configs) keys.add(`config/${config.objectId}`)
-  }
-  return [...keys]
+/** Returns undefined for the kinds that `essaim status` cannot name. */
+export function toFaultObject(kind: ObjectKind, id: string): FaultObject | undefined {
+  const isNamed = kind === 'service' || kind === 'task' || kind === 'network' || kind === 'volume' || kind === 'node'
+  return isNamed ? { type: kind, id } : undefined
 }
-
-export const SERVICES_BY_REFERENCE: StoreIndex<'service'> = { kind: 'service', keysOf: serviceReferences }

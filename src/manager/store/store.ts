@@ -1,12 +1,27 @@
 /** The store: runs transactions, proposes entries, applies committed entries and serves reads. */
 import { sleep, type Clock, type DateRange, type Timer } from '../../shared/base/clock.ts'
 import { readDate } from '../../shared/base/dates.ts'
-import { canceled, resourceExhausted } from '../../shared/base/errors.ts'
+import { canceled, internalError, resourceExhausted } from '../../shared/base/errors.ts'
+import { Faults } from '../../shared/base/faults.ts'
+import { silentLogger } from '../../shared/base/logger.ts'
 import { planEntry } from './apply.ts'
 import { ActionWriter, decodeTransaction } from './codec.ts'
 import { Commits } from './commits.ts'
-import type { Change, NotPromise, Proposer, ReadView, Store, Watch, WatchOptions, WriteView } from './contract.ts'
+import type {
+  AttemptedWrite,
+  Change,
+  NotPromise,
+  Proposer,
+  ReadView,
+  Store,
+  TransactionFailure,
+  Watch,
+  WatchOptions,
+  WriteView,
+} from './contract.ts'
 import { framed, unframed } from './frames.ts'
+import { tryIndexes } from './indexes.ts'
+import { KINDS, toFaultObject } from './kinds.ts'
 import {
   MAX_BUSY_MS,
   MAX_KEPT_REFUSALS,
@@ -25,14 +40,19 @@ import { Overlay, type ByteRange, type Pending } from './transaction.ts'
 export interface StoreComponents {
   readonly proposer: Proposer
   readonly clock: Clock
+  /** Default: a record that is not logged. */
+  readonly faults?: Faults
 }
 
 /** A transaction waiting to run. */
 interface Waiting {
-  write(view: WriteView): unknown
+  write(view: WriteView, isFull: () => boolean): unknown
   readonly signal: AbortSignal | undefined
   readonly limits: TransactionLimits
   resolve(result: unknown): void
+  /** The transaction itself has failed. */
+  fail(error: unknown): void
+  /** It was cancelled, or its entry has failed. */
   reject(error: unknown): void
 }
 
@@ -41,14 +61,15 @@ interface Ran {
   readonly result: unknown
 }
 
-export function createStore({ proposer, clock }: StoreComponents): Store {
-  return new MemoryStore(proposer, clock)
+export function createStore({ proposer, clock, faults }: StoreComponents): Store {
+  return new MemoryStore(proposer, clock, faults ?? new Faults({ clock, logger: silentLogger }))
 }
 
 class MemoryStore implements Store {
   readonly clock: Clock
+  readonly faults: Faults
   readonly #proposer: Proposer
-  readonly #commits = new Commits()
+  readonly #commits: Commits
   readonly #snapshots = new Set<OpenSnapshot>()
   /** Why an entry was refused, by index, for the caller that proposed it. */
   readonly #refusals = new Map<number, Error>()
@@ -59,8 +80,10 @@ class MemoryStore implements Store {
   /** Start of a series of transactions without a pause for timers and sockets; undefined after a pause. */
   #busySinceMs: number | undefined
 
-  constructor(proposer: Proposer, clock: Clock) {
+  constructor(proposer: Proposer, clock: Clock, faults: Faults) {
     this.#proposer = proposer
+    this.faults = faults
+    this.#commits = new Commits(faults)
     this.clock = new RecordClock(clock, () => this.#tables.latestMs)
   }
 
@@ -69,17 +92,28 @@ class MemoryStore implements Store {
   }
 
   update<T>(write: (view: WriteView) => NotPromise<T>, signal?: AbortSignal, limits = DEFAULT_TRANSACTION): Promise<T> {
-    return new Promise<T>((resolve, reject) => {
-      if (this.#queue.length >= MAX_WAITING_TRANSACTIONS) {
-        reject(resourceExhausted('store-busy', 'too many changes wait to be written', { retryable: true }))
-        return
-      }
-      this.#queue.push({ write, signal, limits, resolve: (result) => resolve(result as T), reject })
-      if (this.#pumping) return
-      this.#pumping = true
-      // Never runs inside the caller, which may itself be in a transaction or a commit listener.
-      queueMicrotask(() => void this.#pump())
+    return new Promise<T>((resolve, reject) =>
+      this.#enqueue({ write, signal, limits, resolve: (result) => resolve(result as T), fail: reject, reject }),
+    )
+  }
+
+  attempt(write: AttemptedWrite, signal?: AbortSignal): Promise<TransactionFailure | undefined> {
+    return new Promise((resolve, reject) => {
+      const fail = (error: unknown): void => resolve({ error })
+      this.#enqueue({ write, signal, limits: DEFAULT_TRANSACTION, resolve: () => resolve(undefined), fail, reject })
     })
+  }
+
+  #enqueue(waiting: Waiting): void {
+    if (this.#queue.length >= MAX_WAITING_TRANSACTIONS) {
+      waiting.reject(resourceExhausted('store-busy', 'too many changes wait to be written', { retryable: true }))
+      return
+    }
+    this.#queue.push(waiting)
+    if (this.#pumping) return
+    this.#pumping = true
+    // Never runs inside the caller, which may itself be in a transaction or a commit listener.
+    queueMicrotask(() => void this.#pump())
   }
 
   draft<T>(write: (view: WriteView) => NotPromise<T>): T {
@@ -138,7 +172,7 @@ class MemoryStore implements Store {
    */
   async #pump(): Promise<void> {
     while (this.#queue.length > 0) {
-      const batch = new Batch(this.#tables, this.clock, this.#provisionalVersion)
+      const batch = new Batch(new Overlay(this.#tables, this.clock, this.#provisionalVersion), this.faults)
       while (this.#queue.length > 0 && !batch.isFull) batch.run(this.#queue.shift() as Waiting)
       this.#provisionalVersion = batch.nextVersion
       await this.#settle(batch)
@@ -151,7 +185,7 @@ class MemoryStore implements Store {
       const data = batch.encode()
       await (data === undefined ? this.#maybePause() : this.#propose(data))
       for (const { waiting, result } of batch.ran) waiting.resolve(result)
-      for (const { waiting, refusal } of batch.refused) waiting.reject(refusal)
+      for (const { waiting, refusal } of batch.refused) waiting.fail(refusal)
     } catch (error) {
       for (const { waiting } of [...batch.ran, ...batch.refused]) waiting.reject(error)
     }
@@ -200,13 +234,15 @@ class Batch {
    */
   readonly refused: { readonly waiting: Waiting; readonly refusal: unknown }[] = []
   readonly #overlay: Overlay
+  readonly #faults: Faults
   readonly #actions = new ActionWriter()
   /** An object that two transactions change counts twice. */
   #changes = 0
   #bytes = 0
 
-  constructor(tables: Tables, clock: Clock, firstVersion: number) {
-    this.#overlay = new Overlay(tables, clock, firstVersion)
+  constructor(overlay: Overlay, faults: Faults) {
+    this.#overlay = overlay
+    this.#faults = faults
   }
 
   get nextVersion(): number {
@@ -224,14 +260,14 @@ class Batch {
       return
     }
     try {
-      const result = waiting.write(this.#overlay)
+      const result = waiting.write(this.#overlay, () => this.#encodeChanges() >= waiting.limits.bytes / 2)
       if (result instanceof Promise) throw new TypeError('a store transaction returned a promise')
-      this.#encode(this.#overlay.touched(), waiting.limits)
+      this.#admit(waiting.limits)
       this.#overlay.keep()
       this.ran.push({ waiting, result })
     } catch (error) {
       this.#overlay.revert()
-      if (this.#changes === 0) waiting.reject(error)
+      if (this.#changes === 0) waiting.fail(error)
       else this.refused.push({ waiting, refusal: error })
     }
   }
@@ -250,14 +286,36 @@ class Batch {
     return actions.length === 0 ? undefined : this.#actions.transaction(this.#overlay.cluster(), actions)
   }
 
-  #encode(changed: readonly Pending[], limits: TransactionLimits): void {
+  /** Checks the changes of the current transaction, and adds them to the entry. */
+  #admit(limits: TransactionLimits): void {
+    const changed = this.#overlay.touched()
     if (changed.length > limits.changes) throw tooLarge('changes', changed.length, limits.changes)
-    const before = this.#actions.length
-    for (const pending of changed) pending.encoded = this.#encodeOne(pending)
-    const bytes = this.#actions.length - before
+    const bytes = this.#encodeChanges(changed)
     if (bytes > limits.bytes) throw tooLarge('bytes', bytes, limits.bytes)
+    for (const pending of changed) this.#requireIndexable(pending)
     this.#changes += changed.length
     this.#bytes += bytes
+  }
+
+  /** Encodes the changes of the current transaction that are not encoded yet. Returns the bytes of all. */
+  #encodeChanges(changed = this.#overlay.touched()): number {
+    let bytes = 0
+    for (const pending of changed) {
+      pending.encoded ??= this.#encodeOne(pending)
+      if (pending.encoded !== undefined) bytes += pending.encoded.end - pending.encoded.start
+    }
+    return bytes
+  }
+
+  /** @throws internal `index-failed` */
+  #requireIndexable({ kind, id, object }: Pending): void {
+    try {
+      if (object !== undefined) tryIndexes(kind, object)
+    } catch (cause) {
+      this.#faults.note({ part: 'indexes of the store', object: toFaultObject(kind, id) }, cause)
+      const message = `cannot store the ${KINDS[kind].noun}, because of a bug in Essaim: see "essaim status"`
+      throw internalError('index-failed', message, { facts: { kind, id }, cause })
+    }
   }
 
   #encodeOne(pending: Pending): ByteRange | undefined {

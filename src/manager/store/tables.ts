@@ -3,7 +3,8 @@ import assert from 'node:assert/strict'
 import type { Cluster, Service, Task, TaskState } from '../../../proto/gen/objects.ts'
 import type { Change, ObjectKind, ObjectKinds, ReadView, StoreIndex, TaskQuery } from './contract.ts'
 import { IdIndex, IdSet } from './id-set.ts'
-import { KINDS, KIND_ORDER, SERVICES_BY_REFERENCE, type StoredObject } from './kinds.ts'
+import { SERVICES_BY_REFERENCE } from './indexes.ts'
+import { KINDS, KIND_ORDER, type StoredObject } from './kinds.ts'
 import { matchesQuery, TaskIndexes } from './task-indexes.ts'
 
 /** Holds an object. An update replaces only the object here, without a search in the map or the sorted list. */
@@ -60,10 +61,16 @@ class Table<T extends StoredObject> {
 
   #reindex(id: string, previous: T | undefined, next: T | undefined): void {
     for (const [keysOf, index] of this.#indexes) {
-      const before = new Set(previous && keysOf(previous))
-      const after = new Set(next && keysOf(next))
-      for (const key of before) if (!after.has(key)) index.delete(key, id)
-      for (const key of after) if (!before.has(key)) index.add(key, id)
+      // eslint-disable-next-line essaim/no-discarded-errors -- the next lookup builds the index again, and gets the error
+      try {
+        const before = new Set(previous && keysOf(previous))
+        const after = new Set(next && keysOf(next))
+        for (const key of before) if (!after.has(key)) index.delete(key, id)
+        for (const key of after) if (!before.has(key)) index.add(key, id)
+      } catch {
+        // A leader of another version may not have tried this index. Raft's apply must not fail because of that.
+        this.#indexes.delete(keysOf)
+      }
     }
   }
 

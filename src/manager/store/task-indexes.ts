@@ -4,7 +4,7 @@ import type { TaskQuery } from './contract.ts'
 import { IdIndex, type IdSet } from './id-set.ts'
 
 /** Returns the ids of the networks on which the task has an address or that its spec requests. */
-function taskNetworks(task: Task): readonly string[] {
+export function taskNetworks(task: Task): readonly string[] {
   const requested = task.spec?.networks ?? []
   if (requested.length === 0 && task.networks.length === 0) return []
   return [

@@ -9,7 +9,8 @@ import type { Clock } from '../../shared/base/clock.ts'
 import { isInFuture, readDate } from '../../shared/base/dates.ts'
 import { alreadyExists, notFound } from '../../shared/base/errors.ts'
 import type { ObjectKind, ObjectKinds, StoreIndex, TaskQuery, WriteView } from './contract.ts'
-import { KINDS, KIND_ORDER, SERVICES_BY_REFERENCE, type Kind, type StoredObject } from './kinds.ts'
+import { SERVICES_BY_REFERENCE } from './indexes.ts'
+import { KINDS, KIND_ORDER, type Kind, type StoredObject } from './kinds.ts'
 import { outOfSequence } from './spec-lock.ts'
 import { matchesQuery, observedState } from './task-indexes.ts'
 import type { Tables } from './tables.ts'
@@ -22,7 +23,7 @@ export interface Pending {
   readonly base: StoredObject | undefined
   /** The object after the batch; undefined if removed. */
   readonly object: StoredObject | undefined
-  /** Its encoded bytes. Set when the transaction that changed it has ended. */
+  /** Its encoded bytes. Set at the latest when the transaction that changed it has ended. */
   encoded: ByteRange | undefined
 }
 

@@ -6,10 +6,11 @@
  */
 import { isDeepStrictEqual } from 'node:util'
 import {
+  EndpointSpec,
   MountType,
+  PortConfig,
   RestartCondition,
   type ContainerSpec,
-  type EndpointSpec,
   type Mount,
   type ServiceSpec,
   type TaskSpec,
@@ -51,13 +52,16 @@ function listSeedChoices(task: TaskSpec | undefined): ReadonlyMap<string, string
 
 /** Returns true if the endpoints have the same meaning. The order of ports does not matter. */
 export function isSameEndpoint(left: EndpointSpec | undefined, right: EndpointSpec | undefined): boolean {
-  if (isDeepStrictEqual(left, right)) return true
-  const meaning = (spec: EndpointSpec | undefined): unknown => ({
-    mode: spec?.mode ?? 0,
-    ports: sorted(spec?.ports ?? []),
-  })
-  return isDeepStrictEqual(meaning(left), meaning(right))
+  return endpointMeaning(left ?? NO_ENDPOINT) === endpointMeaning(right ?? NO_ENDPOINT)
 }
+
+const NO_ENDPOINT = EndpointSpec.create()
+
+/** Cached, because each task is compared with its service, which may publish thousands of ports. */
+const endpointMeaning = memoize(({ mode, ports }: EndpointSpec): string => {
+  const encoded = ports.map((port) => PortConfig.encode(port).finish().join())
+  return [mode, ...encoded.sort()].join(' ')
+})
 
 /**
  * During an update, the leader compares each old task with its service in every round. The key is the container's spec,

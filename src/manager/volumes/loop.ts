@@ -2,10 +2,11 @@
 import { isDeepStrictEqual } from 'node:util'
 import type { Cluster, Node, Release, Service, Task, Volume } from '../../../proto/gen/objects.ts'
 import type { Clock } from '../../shared/base/clock.ts'
+import type { FaultObject } from '../../shared/base/faults.ts'
 import { newClusterObjectId } from '../../shared/base/ids.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import type { Random } from '../../shared/base/random.ts'
-import { RoundLoop, type Cleanup } from '../round-loop.ts'
+import { RoundLoop, whenAllEnded, type Cleanup } from '../round-loop.ts'
 import { defineSelection, volumeKeys, type Change, type ReadView, type Store, type WriteView } from '../store/index.ts'
 import { VOLUMES_BY_STACK } from './migrations.ts'
 import { findNeedingService, GLOBAL_SLOT, listVolumeNames, serviceNameOf } from './mounts.ts'
@@ -48,18 +49,21 @@ export class VolumeLoop extends RoundLoop {
     store.view((view) => {
       for (const { id } of view.list('volume')) this.#dirty.add(id)
     })
-    const unsubscribe = store.onCommit(({ changes }) => {
-      store.view((view) => {
-        if (view.count('volume') === 0) return
-        for (const change of changes) for (const { id } of concernedVolumes(view, change)) this.#dirty.add(id)
-      })
+    this.onChange((change, view) => {
+      if (view.count('volume') === 0) return
+      for (const { id } of concernedVolumes(view, change)) this.#dirty.add(id)
       if (this.#dirty.size > 0) this.wake()
     })
-    return [unsubscribe, () => this.#dirty.clear(), () => this.#waiting.clear()]
+    return [() => this.#dirty.clear(), () => this.#waiting.clear()]
+  }
+
+  protected override retry({ id }: FaultObject): void {
+    this.#dirty.add(id)
+    this.wake()
   }
 
   protected async round(signal: AbortSignal): Promise<void> {
-    const { store, clock } = this.#components
+    const { clock } = this.#components
     if (clock.monotonicMs() >= this.#recheckAtMs) {
       for (const id of this.#waiting) this.#dirty.add(id)
       this.#recheckAtMs = clock.monotonicMs() + RECHECK_MS
@@ -67,13 +71,18 @@ export class VolumeLoop extends RoundLoop {
     const ids = [...this.#dirty.values().take(VOLUMES_PER_ROUND)]
     for (const id of ids) this.#dirty.delete(id)
     try {
-      await Promise.all(ids.map((id) => store.update((view) => this.#reconcile(view, id), signal)))
+      await whenAllEnded(ids.map((id) => this.#update(id, signal)))
     } catch (error) {
       for (const id of ids) this.#dirty.add(id)
       throw error
     }
     if (this.#dirty.size > 0) this.wake()
     if (this.#waiting.size > 0) this.wakeWithin(Math.max(1, this.#recheckAtMs - clock.monotonicMs()))
+  }
+
+  async #update(id: string, signal: AbortSignal): Promise<void> {
+    const write = (view: WriteView): void => this.#reconcile(view, id)
+    if (await this.updateObject({ type: 'volume', id }, write, signal)) this.bulkhead.forget(id)
   }
 
   #reconcile(view: WriteView, id: string): void {

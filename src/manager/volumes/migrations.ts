@@ -2,7 +2,7 @@
 import { DependencyCondition, ReleaseState, StepKind, StepState } from '../../../proto/gen/objects.ts'
 import type { DataOrigin, DataOrigin_Migration, Release, Volume } from '../../../proto/gen/objects.ts'
 import type { ReleaseDependency, ReleaseService } from '../../../proto/gen/objects.ts'
-import type { ReadView, StoreIndex } from '../store/index.ts'
+import { defineIndex, type ReadView } from '../store/index.ts'
 import { runsDatabase } from './databases.ts'
 import { servicesUsing } from './mounts.ts'
 
@@ -75,10 +75,7 @@ export function mayWriteTo(view: ReadView, { name }: MigrationRun, volume: Volum
   return volume.database !== undefined || servicesUsing(view, volume).some((service) => runsDatabase(view, service))
 }
 
-export const VOLUMES_BY_STACK: StoreIndex<'volume'> = {
-  kind: 'volume',
-  keysOf: ({ origin }) => (origin ? [origin.stack] : []),
-}
+export const VOLUMES_BY_STACK = defineIndex('volume', ({ origin }) => (origin ? [origin.stack] : []))
 
 export const listStackVolumes = (view: ReadView, stack: string): readonly Volume[] =>
   view.byKey(VOLUMES_BY_STACK, stack).filter(({ removing }) => !removing)

@@ -14,6 +14,11 @@ import type { FaultObject, Faults } from './faults.ts'
 const FIRST_BACKOFF_MS = 1_000
 const LONGEST_BACKOFF_MS = 30_000
 
+/** Returns the pause that follows one of `pauseMs`. For 0, it returns the first pause. */
+export function nextBackoffMs(pauseMs: number): number {
+  return Math.min(Math.max(2 * pauseMs, FIRST_BACKOFF_MS), LONGEST_BACKOFF_MS)
+}
+
 export interface BulkheadOptions {
   /** See `FaultSite.part`. */
   readonly part: string
@@ -74,6 +79,11 @@ export class Bulkhead {
     this.#faults.clear({ part: this.#options.part, object: failed.object })
   }
 
+  /** Does the same as `forget` for any removed record. Records of other types may share the id of a service. */
+  forgetRemoved(type: string, id: string): void {
+    if (this.#failed.get(id)?.object.type === type) this.forget(id)
+  }
+
   hasFailed(id: string): boolean {
     return this.#failed.has(id)
   }
@@ -91,7 +101,7 @@ export class Bulkhead {
   #schedule(failed: Failed): void {
     failed.timer = this.#clock.after(failed.backoffMs, () => {
       // Scheduled before the retry, so that an attempt without a result does not end the retries.
-      failed.backoffMs = Math.min(failed.backoffMs * 2, LONGEST_BACKOFF_MS)
+      failed.backoffMs = nextBackoffMs(failed.backoffMs)
       this.#schedule(failed)
       try {
         this.#options.retry(failed.object)

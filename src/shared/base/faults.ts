@@ -37,7 +37,7 @@ export const FAULT_CHANNEL = 'essaim:fault'
 /** The log message that carries the stack trace of a fault. */
 export const FAULT_MESSAGE = 'internal fault; this is a bug in Essaim'
 
-/** How long `note` lists a fault. It exceeds the default delay of alerts, so that an operator hears of it. */
+/** How long `note` lists a fault by default. It exceeds the delay of alerts, so that an operator hears of it. */
 const NOTED_FOR_MS = 10 * 60_000
 
 /** Limit of remembered stack traces. Beyond it, the oldest may be logged a second time. */
@@ -81,9 +81,9 @@ export class Faults {
     this.#add(site, error, Infinity)
   }
 
-  /** Records a fault of work that nobody repeats. It is listed for ten minutes. */
-  note(site: FaultSite, error: unknown): void {
-    this.#add(site, error, this.#clock.monotonicMs() + NOTED_FOR_MS)
+  /** Records a fault whose end nobody will report. It is listed for `forMs` after its last occurrence. */
+  note(site: FaultSite, error: unknown, forMs = NOTED_FOR_MS): void {
+    this.#add(site, error, this.#clock.monotonicMs() + forMs)
   }
 
   /** Ends the fault of this site, if it has one. */

@@ -8,7 +8,7 @@
  *
  * All times that are passed in come from the caller's monotonic clock.
  */
-export { Arbiter } from './arbiter.ts'
+export { Arbiter, type RequestedLeases } from './arbiter.ts'
 export type { Group, NodeSummary, Review, VolumeObservation } from './group.ts'
 export { isInTime, planFence, renewalPeriodMs, FAILED_DISK_MS } from './lease.ts'
 export { VolumeMember, type StoredMember } from './member.ts'

@@ -4,7 +4,7 @@ import { Task } from '../../../proto/gen/objects.ts'
 import { systemClock } from '../../../src/shared/base/clock.ts'
 import { BOUNDED, FAST, flagFor, HeapGrowth, SMALL } from '../../../src/daemon/process/heap-growth.ts'
 import { createStateMachine } from '../../../src/manager/manager.ts'
-import { batch, createStore, type Store } from '../../../src/manager/store/index.ts'
+import { updateEach, createStore, type Store } from '../../../src/manager/store/index.ts'
 import { MemoryProposer } from '../../kit/memory-proposer.ts'
 
 function newStore(): Store {
@@ -20,13 +20,13 @@ test('the heap of a manager grows freely while it has many tasks, and is kept sm
   const store = newStore()
   const flags: string[] = []
   new HeapGrowth((flag) => flags.push(flag)).follow(store)
-  await batch(store, ids(1_000), (view, id) => view.create('task', Task.fromPartial({ id })))
+  await updateEach(store, ids(1_000), (view, id) => view.create('task', Task.fromPartial({ id })))
   assert.deepEqual(flags, [SMALL])
-  await batch(store, ids(4_000).slice(1_000), (view, id) => view.create('task', Task.fromPartial({ id })))
+  await updateEach(store, ids(4_000).slice(1_000), (view, id) => view.create('task', Task.fromPartial({ id })))
   assert.deepEqual(flags, [SMALL, FAST])
-  await batch(store, ids(2_000), (view, id) => view.remove('task', id))
+  await updateEach(store, ids(2_000), (view, id) => view.remove('task', id))
   assert.deepEqual(flags, [SMALL, FAST])
-  await batch(store, ids(4_000).slice(2_000), (view, id) => view.remove('task', id))
+  await updateEach(store, ids(4_000).slice(2_000), (view, id) => view.remove('task', id))
   assert.deepEqual(flags, [SMALL, FAST, SMALL])
 })
 

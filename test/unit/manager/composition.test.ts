@@ -21,7 +21,7 @@ import { createRequest, createRoot, rootSigner, type RootMaterial } from '../../
 import { createManager, type Manager, type ManagerOptions } from '../../../src/manager/index.ts'
 import { completeSpec, newCluster, newFirstNode } from '../../../src/manager/membership/index.ts'
 import type { Member, RaftStart } from '../../../src/manager/raft/contract.ts'
-import { batch, MAX_TRANSACTION_CHANGES } from '../../../src/manager/store/index.ts'
+import { updateEach, MAX_TRANSACTION_CHANGES } from '../../../src/manager/store/index.ts'
 import { createLocalRaftNode } from '../../kit/local-raft.ts'
 import { MemoryNetwork } from '../../kit/memory-network.ts'
 import {
@@ -279,7 +279,7 @@ describe('managers, composed', () => {
     const workers = Array.from({ length: MAX_TRANSACTION_CHANGES + 1 }, (_, at) =>
       Node.fromPartial({ id: `w${String(at)}`, spec: {}, status: { state: NodeState.READY } }),
     )
-    await group.settle(batch(before.store, workers, (view, worker) => view.create('node', worker)))
+    await group.settle(updateEach(before.store, workers, (view, worker) => view.create('node', worker)))
     await group.settle(before.stop())
 
     const firstNode = { ...seed.node, id: restored.nodeId }

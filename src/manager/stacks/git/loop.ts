@@ -32,10 +32,10 @@ export class GitLoop extends RoundLoop {
   }
 
   protected follow(): readonly Cleanup[] {
-    const unsubscribe = this.#components.store.onCommit(({ changes }) => {
-      if (changes.some(({ kind }) => kind === 'gitSource' || kind === 'release' || kind === 'user')) this.wake()
+    this.onChange(({ kind }) => {
+      if (kind === 'gitSource' || kind === 'release' || kind === 'user') this.wake()
     })
-    return [unsubscribe]
+    return []
   }
 
   protected async round(signal: AbortSignal): Promise<void> {

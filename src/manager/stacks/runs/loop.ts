@@ -38,10 +38,10 @@ export class RunLoop extends RoundLoop {
 
   protected follow(): readonly Cleanup[] {
     this.#awakeSinceMs = this.#store.clock.wallMs()
-    const unsubscribe = this.#store.onCommit(({ changes }) => {
-      if (changes.some(concernsRuns)) this.wake()
+    this.onChange((change) => {
+      if (concernsRuns(change)) this.wake()
     })
-    return [unsubscribe]
+    return []
   }
 
   protected async round(signal: AbortSignal): Promise<void> {

@@ -2,7 +2,7 @@
 import { ServiceStop, type Service, type Task } from '../../../../proto/gen/objects.ts'
 import type { Clock } from '../../../shared/base/clock.ts'
 import type { Logger } from '../../../shared/base/logger.ts'
-import { RoundLoop, type Cleanup } from '../../round-loop.ts'
+import { RoundLoop, whenAllEnded, type Cleanup } from '../../round-loop.ts'
 import type { Change, Store, WriteView } from '../../store/index.ts'
 import { stackOf } from '../../../shared/base/stack-labels.ts'
 import { listEndedTasks, runAgain, withStart } from '../../task-rules/ended.ts'
@@ -14,29 +14,20 @@ import { isStopping, listAwaitedDependencies, listAwaitedDependents } from './st
 const TASKS_PER_ROUND = 50
 
 export class StopLoop extends RoundLoop {
-  readonly #store: Store
   /** The stack of each service whose stop may change without a further command, by the service's id. */
   readonly #followed = new Map<string, string>()
 
   constructor(components: { readonly store: Store; readonly clock: Clock; readonly logger: Logger }) {
     super(components, { name: 'stops' })
-    this.#store = components.store
   }
 
   protected follow(): readonly Cleanup[] {
-    this.#store.view((view) => {
-      for (const service of view.list('service')) this.#track(service)
-    })
-    const unsubscribe = this.#store.onCommit(({ changes }) => {
-      for (const { type, object } of changes.filter(({ kind }) => kind === 'service')) {
-        if (type === 'remove') this.#followed.delete(object.id)
-        else this.#track(object as Service)
-      }
-      if (this.#followed.size === 0) return
-      const stacks = new Set(this.#followed.values())
-      if (changes.some((change) => concerns(change, stacks))) this.wake()
-    })
-    return [unsubscribe, () => this.#followed.clear()]
+    this.onChange((change) => {
+      if (change.kind === 'service' && change.type === 'remove') this.#followed.delete(change.object.id)
+      else if (change.kind === 'service') this.#track(change.object as Service)
+      if (this.#followed.size > 0 && concerns(change, this.#followed.values())) this.wake()
+    }).replay('service')
+    return [() => this.#followed.clear()]
   }
 
   #track({ id, spec, stop }: Service): void {
@@ -46,14 +37,19 @@ export class StopLoop extends RoundLoop {
   }
 
   protected async round(signal: AbortSignal): Promise<void> {
-    const ids = [...this.#followed.keys()].sort()
-    await Promise.all(ids.map((id) => this.#store.update((view) => advance(view, id), signal)))
+    const ids = new Set([...this.#followed.keys(), ...this.bulkhead.listFailed().map(({ id }) => id)])
+    await whenAllEnded([...ids].sort().map((id) => this.#advance(id, signal)))
+  }
+
+  async #advance(id: string, signal: AbortSignal): Promise<void> {
+    if (await this.updateObject({ type: 'service', id }, (view) => advance(view, id), signal)) this.bulkhead.forget(id)
   }
 }
 
-function concerns({ kind, object }: Change, stacks: ReadonlySet<string>): boolean {
-  if (kind === 'task') return stacks.has(stackOf((object as Task).serviceAnnotations?.labels))
-  return kind === 'service' || kind === 'node'
+function concerns({ kind, object }: Change, stacks: MapIterator<string>): boolean {
+  if (kind !== 'task') return kind === 'service' || kind === 'node'
+  const ofTask = stackOf((object as Task).serviceAnnotations?.labels)
+  return stacks.some((stack) => stack === ofTask)
 }
 
 /** Takes the next step of a service's stop or start, if it is due. */

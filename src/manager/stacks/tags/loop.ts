@@ -56,14 +56,14 @@ export class TagLoop extends RoundLoop {
     const { store, clock } = this.#components
     this.#dueMs = clock.monotonicMs() + FIRST_DELAY_MS
     let wasOff = store.view(isTurnedOff)
-    const unsubscribe = store.onCommit(({ changes }) => {
-      if (!changes.some(({ kind }) => kind === 'cluster') || store.view(isTurnedOff) === wasOff) return
+    this.onChange(({ kind }, view) => {
+      if (kind !== 'cluster' || isTurnedOff(view) === wasOff) return
       wasOff = !wasOff
       // A user who turns the check on expects its result soon.
       this.#dueMs = clock.monotonicMs()
       this.wake()
     })
-    return [unsubscribe, () => this.#outdated.clear()]
+    return [() => this.#outdated.clear()]
   }
 
   protected async round(signal: AbortSignal): Promise<void> {

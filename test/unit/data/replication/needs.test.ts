@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { MountType, Service } from '../../../../proto/gen/objects.ts'
 import { TaskNeeds } from '../../../../proto/gen/replication.ts'
-import { ReplicaNeeds } from '../../../../src/manager/replication/needs.ts'
+import { listVolumeNeeds, ReplicaNeeds } from '../../../../src/manager/replication/needs.ts'
 import { service, storeWith, task, volume } from '../../manager/volumes/world.ts'
 
 const mounts = [
@@ -30,7 +30,7 @@ async function scene({ isFull = false, lacks = '' } = {}) {
   return {
     needs,
     findLack: () => store.view((view) => needs.findLack(view, copied, 'b')),
-    findLogin: () => store.view((view) => needs.listFor(view, 'b', [copied])).items[0]?.registryAuth,
+    findLogin: () => store.view((view) => needs.listFor('b', listVolumeNeeds(view, copied))).items[0]?.registryAuth,
   }
 }
 

@@ -7,7 +7,6 @@ import { Maintenance, Task, UpdateState } from '../../../../proto/gen/objects.ts
 import { UsageReport } from '../../../../proto/gen/usage.ts'
 import type { HistoryEvent, ServiceVersion } from '../../../../src/shared/api-types/history.ts'
 import { FEATURE_LEVEL } from '../../../../src/shared/base/feature-level.ts'
-import { silentLogger } from '../../../../src/shared/base/logger.ts'
 import { UsageTable } from '../../../../src/manager/dispatcher/usage.ts'
 import { HistoryRecorder, listChanges } from '../../../../src/manager/history/index.ts'
 import { call, startCluster } from './cluster.ts'
@@ -26,7 +25,7 @@ async function setUp(t: TestContext, featureLevel = FEATURE_LEVEL) {
     store.update((view) => view.update('cluster', { ...(view.cluster() ?? assert.fail()), featureLevel: level }))
   await setLevel(featureLevel)
   const usage = new UsageTable(cluster.clock)
-  const recorder = new HistoryRecorder({ ...cluster, logger: silentLogger, usage }, 'm1')
+  const recorder = new HistoryRecorder({ ...cluster, usage }, 'm1')
   const told = [] as string[]
   const stopped = new AbortController()
   const watching = recorder.watch(

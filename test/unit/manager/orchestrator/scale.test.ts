@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { freeSlots, removalOrder } from '../../../../src/manager/orchestrator/scale.ts'
+import { removalOrder, takeFreeSlot } from '../../../../src/manager/orchestrator/scale.ts'
 
 test('the lowest free slots are used', () => {
-  assert.deepEqual(freeSlots(new Set([1, 3]), 3), [2, 4, 5])
-  assert.deepEqual(freeSlots(new Set([1, 2, 3]), 2, 4), [4, 5])
-  assert.deepEqual(freeSlots(new Set(), 0), [])
+  const slots = { occupied: new Set([1, 3]), lowestFree: 1 }
+  assert.deepEqual([takeFreeSlot(slots), takeFreeSlot(slots), takeFreeSlot(slots)], [2, 4, 5])
+  assert.deepEqual(slots, { occupied: new Set([1, 2, 3, 4, 5]), lowestFree: 6 })
 })
 
 const on = (nodeId: string) => [nodeId]

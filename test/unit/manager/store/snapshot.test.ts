@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { Node, Service, Task } from '../../../../proto/gen/objects.ts'
 import { systemClock } from '../../../../src/shared/base/clock.ts'
 import { hasCode } from '../../../../src/shared/base/errors.ts'
-import { batch, createStore, type Commit, type Store } from '../../../../src/manager/store/index.ts'
+import { updateEach, createStore, type Commit, type Store } from '../../../../src/manager/store/index.ts'
 import { MemoryProposer } from '../../../kit/memory-proposer.ts'
 
 function open(): Store {
@@ -32,7 +32,7 @@ const many = Array.from({ length: 2_500 }, (_, at) => `n${String(at).padStart(5,
 
 test('a snapshot shows objects as they were when it started', async () => {
   const store = open()
-  await batch(store, many, (view, id) => view.create('node', Node.fromPartial({ id, ordinal: 1 })))
+  await updateEach(store, many, (view, id) => view.create('node', Node.fromPartial({ id, ordinal: 1 })))
   const cut = store.snapshot()
   const chunks: Uint8Array[] = []
   let round = 0
@@ -97,7 +97,7 @@ test('tasks share their specs after a restore, and keep specs that their service
 
 test('chunks can be split at any byte', async () => {
   const store = open()
-  await batch(store, many.slice(0, 300), (view, id) => view.create('node', Node.fromPartial({ id })))
+  await updateEach(store, many.slice(0, 300), (view, id) => view.create('node', Node.fromPartial({ id })))
   const bytes = Buffer.concat(await collect(store))
   const pieces = Array.from({ length: Math.ceil(bytes.length / 7) }, (_, at) => bytes.subarray(at * 7, at * 7 + 7))
   const restored = open()
@@ -110,7 +110,7 @@ test('chunks can be split at any byte', async () => {
 
 test('a truncated snapshot is refused and leaves the store unchanged', async () => {
   const store = open()
-  await batch(store, many.slice(0, 300), (view, id) => view.create('node', Node.fromPartial({ id })))
+  await updateEach(store, many.slice(0, 300), (view, id) => view.create('node', Node.fromPartial({ id })))
   const bytes = Buffer.concat(await collect(store))
   const restored = open()
   for (const length of [0, 3, 100, bytes.length - 1]) {

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Config, Node, Service, StoreTransaction, Task } from '../../../../proto/gen/objects.ts'
 import { hasCode } from '../../../../src/shared/base/errors.ts'
-import { batch, createStore, type Commit, type Store } from '../../../../src/manager/store/index.ts'
+import { updateEach, createStore, type Commit, type Store } from '../../../../src/manager/store/index.ts'
 import { ManualClock, settle } from '../../../kit/manual-clock.ts'
 import { MemoryProposer } from '../../../kit/memory-proposer.ts'
 
@@ -474,14 +474,10 @@ test('an index can be waited for; entries without data count', async () => {
   await assert.rejects(aborted, /late/)
 })
 
-test('a batch is split into transactions, by number and by size', async () => {
+test('the transactions of many objects share entries, within the limits of number and size', async () => {
   const { leader, proposer } = open()
   const ids = Array.from({ length: 450 }, (_, at) => `n${String(at)}`)
-  const seen = await batch(leader, ids, (view, id) => {
-    view.create('node', node(id))
-    return id
-  })
-  assert.deepEqual(seen, ids)
+  await updateEach(leader, ids, (view, id) => view.create('node', node(id)))
   assert.equal(proposer.log.length, 3)
   const large = Array.from({ length: 3 }, (_, at) =>
     Config.fromPartial({
@@ -489,7 +485,7 @@ test('a batch is split into transactions, by number and by size', async () => {
       spec: { annotations: { name: `c${String(at)}` }, data: Buffer.alloc(700_000) },
     }),
   )
-  await batch(leader, large, (view, config) => view.create('config', config))
+  await updateEach(leader, large, (view, config) => view.create('config', config))
   assert.equal(
     leader.view((view) => view.count('config')),
     3,

@@ -10,7 +10,7 @@ import { STACK_LABEL } from '../../../../src/shared/base/stack-labels.ts'
 import { httpServices } from '../../../../src/manager/http-services.ts'
 import { withContainer } from '../../../../src/manager/stacks/releases/model/specs.ts'
 import { containerOf } from '../../../../src/manager/service-state.ts'
-import { batch } from '../../../../src/manager/store/index.ts'
+import { updateEach } from '../../../../src/manager/store/index.ts'
 import { ReleaseScene, toRequest, type StackSketch } from '../../../sim/release-scene.ts'
 import { grant, toGrants } from './team.ts'
 
@@ -198,7 +198,7 @@ test('a service whose tasks the scheduler could never assign is refused', async 
 test('an item that is too large for a transaction does not keep a loop from writing the others', async () => {
   const scene = await start()
   const store = scene.cluster.leader()?.manager?.store ?? assert.fail()
-  const written = batch(store, [1, 300, 2], (view, count) => {
+  const written = updateEach(store, [1, 300, 2], (view, count) => {
     for (let at = 0; at < count; at += 1) view.create('stackVariables', StackVariables.create({ id: `${count}.${at}` }))
   })
   await scene.cluster.drive(assert.rejects(written, { code: 'transaction-too-large' }))

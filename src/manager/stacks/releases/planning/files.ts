@@ -16,7 +16,7 @@ import { ownerOf } from '../../../../shared/base/stack-labels.ts'
 import { secretsUsedBy, validateOwnCertificate } from '../../../acme/index.ts'
 import { addConfig, addSecret } from '../../../control/payloads.ts'
 import { containerOf } from '../../../service-state.ts'
-import type { ReadView, StoreIndex } from '../../../store/index.ts'
+import { defineIndex, type ReadView } from '../../../store/index.ts'
 import { listOwned } from '../../../stack-index.ts'
 import type { Draft } from './draft.ts'
 import { listKeptSpecs, listReleases, stackOfSpec } from '../model/records.ts'
@@ -216,11 +216,9 @@ export function planUnusedFiles(draft: Draft, files: ChosenFiles, prunes: boolea
   }
 }
 
-const SERVICES_BY_PREVIOUS_FILE: StoreIndex<'service'> = {
-  kind: 'service',
-  keysOf: ({ previousSpec }) =>
-    FILE_KINDS.flatMap((kind) => referencesOf(kind, previousSpec)).map(({ objectId }) => objectId),
-}
+const SERVICES_BY_PREVIOUS_FILE = defineIndex('service', ({ previousSpec }) =>
+  FILE_KINDS.flatMap((kind) => referencesOf(kind, previousSpec)).map(({ objectId }) => objectId),
+)
 
 /** Returns true if a service uses the file, or a rollback needs it. The rollback of a stack needs no old secrets. */
 export function isFileNeeded(

@@ -38,16 +38,15 @@ export class AdoptionLoop extends RoundLoop {
   }
 
   protected follow(): readonly Cleanup[] {
-    const { store } = this.#components
-    store.view((view) => {
+    this.#components.store.view((view) => {
       for (const { id } of view.list('service')) this.#due.add(id)
     })
-    const unsubscribe = store.onCommit(({ changes }) => {
+    this.onChange((change) => {
       const before = this.#due.size
-      for (const id of changes.flatMap(listConcernedServices)) this.#due.add(id)
+      for (const id of listConcernedServices(change)) this.#due.add(id)
       if (this.#due.size > before) this.wake()
     })
-    return [unsubscribe, () => this.#due.clear()]
+    return [() => this.#due.clear()]
   }
 
   protected async round(signal: AbortSignal): Promise<void> {

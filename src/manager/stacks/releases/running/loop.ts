@@ -6,11 +6,12 @@ import { sleep, type Clock } from '../../../../shared/base/clock.ts'
 import { readDate, updatedDateOf } from '../../../../shared/base/dates.ts'
 import { hasCode, messageOf } from '../../../../shared/base/errors.ts'
 import { untilAborted, whenSettled } from '../../../../shared/base/lifecycle.ts'
+import { isBug, type FaultObject } from '../../../../shared/base/faults.ts'
 import type { Logger } from '../../../../shared/base/logger.ts'
 import type { Random } from '../../../../shared/base/random.ts'
 import { shorten } from '../../../history/changes.ts'
 import type { PageQueries } from '../../../page-queries.ts'
-import { RoundLoop, type Cleanup } from '../../../round-loop.ts'
+import { RoundLoop, whenAllEnded, type Cleanup } from '../../../round-loop.ts'
 import type { MessageSink } from '../../../rpc/contract.ts'
 import { listOneOffTasks } from '../../../service-state.ts'
 import type { Change, ReadView, Store, WriteView } from '../../../store/index.ts'
@@ -82,15 +83,13 @@ export class ReleaseLoop extends RoundLoop {
   protected follow(): readonly Cleanup[] {
     const { store } = this.#components
     this.#awakeSinceMs = store.clock.wallMs()
-    store.view((view) => {
-      for (const object of view.list('service')) this.#onService({ kind: 'service', type: 'create', object })
-      for (const { stack } of view.list('release')) this.#due.add(stack)
-    })
-    const unsubscribe = store.onCommit(({ changes }) => {
-      for (const change of changes) this.#onChange(change)
-    })
+    this.onChange((change) => this.#onChange(change)).replay('service', 'release')
     const states = [this.#due, this.#active, this.#nextMs, this.#services, this.#memories]
-    return [unsubscribe, ...states.map((state) => () => state.clear())]
+    return states.map((state) => () => state.clear())
+  }
+
+  protected override retry({ id }: FaultObject): void {
+    this.#mark(id)
   }
 
   #onChange(change: Change): void {
@@ -135,9 +134,23 @@ export class ReleaseLoop extends RoundLoop {
     for (const [stack, atMs] of this.#nextMs) if (atMs <= store.clock.wallMs()) this.#due.add(stack)
     const stacks = [...this.#due].sort()
     this.#due.clear()
-    const results = await Promise.allSettled(stacks.map((stack) => this.#work(stack, signal)))
-    for (const atMs of this.#nextMs.values()) this.wakeWithin(Math.max(0, atMs - store.clock.wallMs()))
-    for (const result of results) if (result.status === 'rejected') throw result.reason
+    try {
+      await whenAllEnded(stacks.map((stack) => this.#workAlone(stack, signal)))
+    } finally {
+      for (const atMs of this.#nextMs.values()) this.wakeWithin(Math.max(0, atMs - store.clock.wallMs()))
+    }
+  }
+
+  async #workAlone(stack: string, signal: AbortSignal): Promise<void> {
+    try {
+      await this.#work(stack, signal)
+      this.bulkhead.forget(stack)
+    } catch (error) {
+      if (!isBug(error)) throw error
+      this.#due.delete(stack)
+      this.#nextMs.delete(stack)
+      this.bulkhead.fail({ type: 'stack', id: stack }, error)
+    }
   }
 
   /** Extends the releases' deadlines after the clock jumps forward. Otherwise the jump would time out migrations. */
