@@ -129,6 +129,7 @@ export interface DispatcherFrame {
     | { readonly $case: "measured"; readonly value: MeasuredServices }
     | { readonly $case: "mayKill"; readonly value: boolean }
     | { readonly $case: "featureLevel"; readonly value: number }
+    | { readonly $case: "unwritten"; readonly value: UnwrittenStatuses }
     | undefined;
 }
 
@@ -155,6 +156,14 @@ export interface StatusAck {
   readonly sequence: number;
 }
 
+/**
+ * Precedes an acknowledgement. The leader could not store these tasks' statuses because of a fault, so the agent must
+ * send them again later. Level 12 ignores this frame.
+ */
+export interface UnwrittenStatuses {
+  readonly taskIds: readonly string[];
+}
+
 export interface CertificateNotice {
   readonly rootCaPem: string;
   readonly role: NodeRole;
@@ -174,7 +183,22 @@ export interface Assignments {
   /** A complete set may take several frames; true on the last. */
   readonly last: boolean;
   /** Set until a leader has confirmed that this manager's store is up to date. The agent starts no task meanwhile. */
-  readonly unconfirmed?: boolean | undefined;
+  readonly unconfirmed?:
+    | boolean
+    | undefined;
+  /**
+   * What the manager could not compute because of a fault. The node keeps the items that it has for it. Only in the
+   * last frame of a complete set, and only for an agent of level 13 or later.
+   */
+  readonly kept?: KeptAssignments | undefined;
+}
+
+export interface KeptAssignments {
+  /** Ids of tasks, services, networks, volumes and nodes. */
+  readonly ids: readonly string[];
+  /** All items of the HTTP ingress. */
+  readonly http: boolean;
+  readonly nodeAddresses: boolean;
 }
 
 export interface AssignmentChange {
@@ -530,6 +554,7 @@ export interface RelayDown {
     | { readonly $case: "session"; readonly value: RelayDown_SessionNumber }
     | { readonly $case: "heartbeatPeriodMs"; readonly value: number }
     | { readonly $case: "allowanceMs"; readonly value: number }
+    | { readonly $case: "unwritten"; readonly value: UnwrittenStatuses }
     | undefined;
 }
 
@@ -1210,6 +1235,9 @@ export const DispatcherFrame = {
       case "featureLevel":
         writer.uint32(2560).int64(message.frame.value);
         break;
+      case "unwritten":
+        UnwrittenStatuses.encode(message.frame.value, writer.uint32(66).fork()).ldelim();
+        break;
     }
     return writer;
   },
@@ -1291,6 +1319,13 @@ export const DispatcherFrame = {
 
           message.frame = { $case: "featureLevel", value: safeInteger(reader.int64() as unknown as number) };
           continue;
+        case 8:
+          if (tag !== 66) {
+            break;
+          }
+
+          message.frame = { $case: "unwritten", value: UnwrittenStatuses.decode(reader, reader.uint32()) };
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -1336,6 +1371,9 @@ export const DispatcherFrame = {
     }
     if (object.frame?.$case === "featureLevel" && object.frame?.value !== undefined && object.frame?.value !== null) {
       message.frame = { $case: "featureLevel", value: object.frame.value };
+    }
+    if (object.frame?.$case === "unwritten" && object.frame?.value !== undefined && object.frame?.value !== null) {
+      message.frame = { $case: "unwritten", value: UnwrittenStatuses.fromPartial(object.frame.value) };
     }
     return message;
   },
@@ -1608,6 +1646,51 @@ export const StatusAck = {
   },
 };
 
+function createBaseUnwrittenStatuses(): UnwrittenStatuses {
+  return { taskIds: [] };
+}
+
+export const UnwrittenStatuses = {
+  encode(message: UnwrittenStatuses, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    for (const v of message.taskIds) {
+      writer.uint32(10).string(v!);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): UnwrittenStatuses {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseUnwrittenStatuses() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.taskIds.push(reader.string());
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<UnwrittenStatuses>): UnwrittenStatuses {
+    return UnwrittenStatuses.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<UnwrittenStatuses>): UnwrittenStatuses {
+    const message = createBaseUnwrittenStatuses() as any;
+    message.taskIds = object.taskIds?.map((e) => e) || [];
+    return message;
+  },
+};
+
 function createBaseCertificateNotice(): CertificateNotice {
   return { rootCaPem: "", role: 0, renewNow: false };
 }
@@ -1676,7 +1759,15 @@ export const CertificateNotice = {
 };
 
 function createBaseAssignments(): Assignments {
-  return { complete: false, sequence: 0, storeIndex: 0, changes: [], last: false, unconfirmed: undefined };
+  return {
+    complete: false,
+    sequence: 0,
+    storeIndex: 0,
+    changes: [],
+    last: false,
+    unconfirmed: undefined,
+    kept: undefined,
+  };
 }
 
 export const Assignments = {
@@ -1698,6 +1789,9 @@ export const Assignments = {
     }
     if (message.unconfirmed !== undefined) {
       writer.uint32(48).bool(message.unconfirmed);
+    }
+    if (message.kept !== undefined) {
+      KeptAssignments.encode(message.kept, writer.uint32(58).fork()).ldelim();
     }
     return writer;
   },
@@ -1751,6 +1845,13 @@ export const Assignments = {
 
           message.unconfirmed = reader.bool();
           continue;
+        case 7:
+          if (tag !== 58) {
+            break;
+          }
+
+          message.kept = KeptAssignments.decode(reader, reader.uint32());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -1771,6 +1872,76 @@ export const Assignments = {
     message.changes = object.changes?.map((e) => AssignmentChange.fromPartial(e)) || [];
     message.last = object.last ?? false;
     message.unconfirmed = object.unconfirmed ?? undefined;
+    message.kept = (object.kept !== undefined && object.kept !== null)
+      ? KeptAssignments.fromPartial(object.kept)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseKeptAssignments(): KeptAssignments {
+  return { ids: [], http: false, nodeAddresses: false };
+}
+
+export const KeptAssignments = {
+  encode(message: KeptAssignments, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    for (const v of message.ids) {
+      writer.uint32(10).string(v!);
+    }
+    if (message.http !== false) {
+      writer.uint32(16).bool(message.http);
+    }
+    if (message.nodeAddresses !== false) {
+      writer.uint32(24).bool(message.nodeAddresses);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): KeptAssignments {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseKeptAssignments() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.ids.push(reader.string());
+          continue;
+        case 2:
+          if (tag !== 16) {
+            break;
+          }
+
+          message.http = reader.bool();
+          continue;
+        case 3:
+          if (tag !== 24) {
+            break;
+          }
+
+          message.nodeAddresses = reader.bool();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<KeptAssignments>): KeptAssignments {
+    return KeptAssignments.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<KeptAssignments>): KeptAssignments {
+    const message = createBaseKeptAssignments() as any;
+    message.ids = object.ids?.map((e) => e) || [];
+    message.http = object.http ?? false;
+    message.nodeAddresses = object.nodeAddresses ?? false;
     return message;
   },
 };
@@ -4615,6 +4786,9 @@ export const RelayDown = {
       case "allowanceMs":
         writer.uint32(32).int64(message.frame.value);
         break;
+      case "unwritten":
+        UnwrittenStatuses.encode(message.frame.value, writer.uint32(42).fork()).ldelim();
+        break;
     }
     return writer;
   },
@@ -4654,6 +4828,13 @@ export const RelayDown = {
 
           message.frame = { $case: "allowanceMs", value: safeInteger(reader.int64() as unknown as number) };
           continue;
+        case 5:
+          if (tag !== 42) {
+            break;
+          }
+
+          message.frame = { $case: "unwritten", value: UnwrittenStatuses.decode(reader, reader.uint32()) };
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -4685,6 +4866,9 @@ export const RelayDown = {
     }
     if (object.frame?.$case === "allowanceMs" && object.frame?.value !== undefined && object.frame?.value !== null) {
       message.frame = { $case: "allowanceMs", value: object.frame.value };
+    }
+    if (object.frame?.$case === "unwritten" && object.frame?.value !== undefined && object.frame?.value !== null) {
+      message.frame = { $case: "unwritten", value: UnwrittenStatuses.fromPartial(object.frame.value) };
     }
     return message;
   },

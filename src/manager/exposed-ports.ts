@@ -6,7 +6,7 @@ import { PortProtocol, type PortConfig, type Service } from '../../proto/gen/obj
 import { PUBLIC_PORTS_LABEL } from '../shared/base/stack-labels.ts'
 import { linkRoutes, sourcesOfServices, wantsRoutes, type Route } from '../shared/http-routes/index.ts'
 import type { ExposedPort } from '../shared/problems/index.ts'
-import { declaredHttpServices } from './http-services.ts'
+import { readableHttpServices } from './http-services.ts'
 import type { ReadView } from './store/index.ts'
 import { runsDatabase } from './volumes/databases.ts'
 
@@ -50,7 +50,7 @@ export function listExposedPorts(view: ReadView, services: readonly Service[]): 
 function listLoginRoutes(view: ReadView, services: readonly Service[]): readonly Route[] {
   const ids = new Set(services.filter(({ spec }) => wantsRoutes(spec?.annotations?.labels ?? {})).map(({ id }) => id))
   if (ids.size === 0) return []
-  const sources = sourcesOfServices(declaredHttpServices(view))
+  const sources = sourcesOfServices(readableHttpServices(view))
   const stacks = new Set(sources.filter(({ id }) => ids.has(id)).map(({ stack }) => stack))
   const linked = sources.filter(({ stack }) => stacks.has(stack))
   return linkRoutes(sources, undefined, linked).filter(({ middlewares }) =>

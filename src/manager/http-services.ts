@@ -20,6 +20,7 @@ import {
 import { CONFINED_LABEL } from '../shared/http-routes/index.ts'
 import { defineSelection, type ReadView } from './store/index.ts'
 import { staysStopped } from '../shared/service-spec/stops.ts'
+import { isBug } from '../shared/base/faults.ts'
 import { ownerOf, STACK_LABEL } from '../shared/base/stack-labels.ts'
 import { listPublishers } from './published-ports.ts'
 import { listServices } from './stack-index.ts'
@@ -121,20 +122,41 @@ const fileName = (path: string): string => path.slice(path.lastIndexOf('/') + 1)
 /** Cache: an unchanged service gives the same object, so its labels are not parsed or compared again. */
 const cache = new WeakMap<Service, HttpService>()
 
+/** Returns all services with routes and the imported configuration, as the proxies need them. */
+export const httpServices = (view: ReadView): readonly HttpService[] =>
+  view.cluster()?.http?.enabled === true ? declaredHttpServices(view) : []
+
+/** Returns the services that the proxies would get if the HTTP ingress were enabled. */
+export function declaredHttpServices(view: ReadView): readonly HttpService[] {
+  return [...importedServices(view), ...toHttpServices(view, listHttpSources(view))]
+}
+
 /**
- * Returns all services with routes and the imported configuration, as the proxies need them.
+ * Does the same as `declaredHttpServices`, but leaves out each service whose routes hit a bug. The dispatcher or the
+ * nodes report that fault. Only for warnings and questions, which must not keep other services from being deployed.
  *
  * @param planned further services, which are not in the store
  */
-export const httpServices = (view: ReadView, planned: readonly Service[] = []): readonly HttpService[] =>
-  view.cluster()?.http?.enabled === true ? declaredHttpServices(view, planned) : []
-
-/** Returns the services that the proxies would get if the HTTP ingress were enabled. */
-export function declaredHttpServices(view: ReadView, planned: readonly Service[] = []): readonly HttpService[] {
-  const logins = [...findLoginServices(view)].flatMap((id) => view.get('service', id) ?? [])
-  const unrouted = logins.filter((service) => !wantsRoutes(labelsOf(service)))
+export function readableHttpServices(view: ReadView, planned: readonly Service[] = []): readonly HttpService[] {
+  const imported = importedServices(view)
+  const read = (service: Service): readonly HttpService[] => {
+    try {
+      const converted = toHttpServices(view, [service])
+      sourcesOfServices([...imported, ...converted])
+      return converted
+    } catch (error) {
+      if (isBug(error)) return []
+      throw error
+    }
+  }
   const coming = planned.filter((service) => wantsRoutes(labelsOf(service)))
-  return [...importedServices(view), ...toHttpServices(view, [...listRouted(view), ...unrouted, ...coming])]
+  return [...imported, ...[...listHttpSources(view), ...coming].flatMap(read)]
+}
+
+/** Returns the stored services that ask for routes, and the login services. */
+export function listHttpSources(view: ReadView): readonly Service[] {
+  const logins = [...findLoginServices(view)].flatMap((id) => view.get('service', id) ?? [])
+  return [...listRouted(view), ...logins.filter((service) => !wantsRoutes(labelsOf(service)))]
 }
 
 /** Converts services that have routes, or are login services. */

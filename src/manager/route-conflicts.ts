@@ -3,7 +3,7 @@ import type { Service } from '../../proto/gen/objects.ts'
 import { HostClaims, hostsOf, listRivals, sourcesOfServices } from '../shared/http-routes/index.ts'
 import type { Router, RouteSource, Term } from '../shared/http-routes/index.ts'
 import type { Competitor, RouteConflict } from '../shared/problems/index.ts'
-import { httpServices } from './http-services.ts'
+import { readableHttpServices } from './http-services.ts'
 import type { ReadView } from './store/contract.ts'
 
 /** With `true` on either service, a route may be shared with another stack, or taken from it. */
@@ -36,7 +36,7 @@ export function findRouteConflicts(
   planned: readonly Service[] = [],
   stack?: string,
 ): readonly RouteConflict[] {
-  const services = httpServices(view, planned)
+  const services = view.cluster()?.http?.enabled === true ? readableHttpServices(view, planned) : []
   const all = sourcesOfServices(services)
   const own = all.filter((source) => source.stack === stack)
   const allowed = services

@@ -156,6 +156,16 @@ function toSpec(stack: string, name: string, sketch: ServiceSketch): ServiceSpec
   })
 }
 
+/** Returns a service as `docker service create` makes it, on an existing network. */
+export function toPlainSpec(name: string, sketch: ServiceSketch, network: string): ServiceSpec {
+  const spec = toSpec('', name, sketch)
+  return ServiceSpec.fromPartial({
+    ...spec,
+    annotations: { name },
+    task: { ...spec.task, networks: [{ target: network }] },
+  })
+}
+
 function toEntries(stack: string, name: string, sketch: ServiceSketch): readonly ReleaseService[] {
   const needs = Object.entries(sketch.needs ?? {})
   const service = ReleaseService.fromPartial({

@@ -24,7 +24,7 @@ import { findIngress } from '../allocator/index.ts'
 import {
   declaredHttpServices,
   hasRoutes,
-  httpServices,
+  readableHttpServices,
   isOnHostNetwork,
   findPublisher,
   publishes,
@@ -168,7 +168,7 @@ export function routeWarnings(view: ReadView, ...serviceIds: readonly string[]):
   const ofSpecs = services.flatMap((service) => specWarnings(view, service))
   const routed = services.filter((service) => hasRoutes(service, view)).map(({ id }) => id)
   if (routed.length === 0) return ofSpecs
-  const sources = sourcesOfServices(httpServices(view))
+  const sources = sourcesOfServices(readableHttpServices(view))
   const own = sources.filter(({ id }) => routed.includes(id))
   const routes = linkRoutes(sources, view.cluster()?.api?.dashboardDomain, listRivals(sources, own))
   const ofLabels = own.flatMap((source) => warningsOf(source, routes).map((text) => `${source.name}: ${text}`))

@@ -13,8 +13,11 @@ import type {
   RelayDown,
   RelayUp,
   HealthReport,
+  StatusBatch,
+  TaskStatusUpdate,
 } from '../../../proto/gen/dispatcher.ts'
 import { NodeRole, type Cluster, type Node, type NodeDescription } from '../../../proto/gen/objects.ts'
+import { Bulkhead } from '../../shared/base/bulkhead.ts'
 import type { Timer } from '../../shared/base/clock.ts'
 import {
   conflict,
@@ -24,13 +27,14 @@ import {
   unavailable,
   type EssaimError,
 } from '../../shared/base/errors.ts'
+import { isBug } from '../../shared/base/faults.ts'
 import { requireSupported } from '../../shared/base/feature-level.ts'
 import { newClusterObjectId } from '../../shared/base/ids.ts'
 import { parseConditions } from '../../shared/causes/conditions.ts'
 import { mayRelievePressure } from '../service-state.ts'
 import type { Commit } from '../store/contract.ts'
 import { untilConfirmed, untilServable } from './admission.ts'
-import { AssignmentBoard } from './assignments/board.ts'
+import { BoardKeeper } from './assignments/board-keeper.ts'
 import type { Channel } from './channel.ts'
 import type {
   PeerIdentity,
@@ -87,12 +91,14 @@ class ManagerDispatcher implements Dispatcher {
   readonly #outbox: RelayOutbox
   readonly #link: RelayLink
   readonly #pacer: FlushPacer
+  /** The tasks whose statuses could not be checked. Their agents retry. */
+  readonly #reportChecks: Bulkhead
   readonly #sessions = new Map<string, AgentSession>()
   readonly #byNode = new Map<string, AgentSession>()
   readonly #heartbeatStreams = new Set<Channel<HeartbeatRequest, HeartbeatReply>>()
   readonly #programmedListeners = new Set<() => void>()
   #timings: HeartbeatTimings
-  #board: AssignmentBoard | undefined
+  #keeper: BoardKeeper | undefined
   #managers: ManagerList = { managers: [] }
   #timer: Timer | undefined
   #unsubscribe: (() => void)[] = []
@@ -101,12 +107,20 @@ class ManagerDispatcher implements Dispatcher {
   constructor(components: DispatcherComponents, options: Resolved) {
     this.#components = components
     this.#options = options
-    this.usage = new UsageTable(components.clock)
+    const { store } = components
+    this.usage = new UsageTable(components.clock, store.faults)
+    this.#reportChecks = new Bulkhead(store, {
+      part: 'checking of statuses',
+      retry: ({ id }) => {
+        if (!this.#byNode.has(store.view((view) => view.get('task', id)?.nodeId ?? ''))) this.#reportChecks.forget(id)
+      },
+    })
     this.#timings = heartbeatTimings({ periodNs: 0, nodes: 0 }, options)
     this.#outbox = new RelayOutbox(components.clock, options.statusMergeMs, {
       sessions: () => this.#sessions.values(),
       acknowledged: (sessionId, sequence) =>
         this.#sessions.get(sessionId)?.send({ $case: 'statusAck', value: { sequence } }),
+      unwritten: (taskIds) => this.#reportUnwritten(taskIds),
       superseded: (sessionId) =>
         this.#end(sessionId, conflict('session-superseded', 'a newer session of this node has replaced this one')),
       refused: (sessionId, reason) => this.#end(sessionId, notFound('node-not-found', reason)),
@@ -132,11 +146,11 @@ class ManagerDispatcher implements Dispatcher {
     if (this.#timer !== undefined) return Promise.resolve()
     const { store, leadership } = this.#components
     this.#abort = new AbortController()
-    this.#board = new AssignmentBoard(
-      store,
-      () => this.#pacer.schedule(),
-      (nodeId, digest) => this.#components.issueTicket(nodeId, digest),
-    )
+    this.#keeper = new BoardKeeper(store, {
+      onDirty: () => this.#pacer.schedule(),
+      issueTicket: (nodeId, digest) => this.#components.issueTicket(nodeId, digest),
+      onReplaced: () => this.#reopenFeeds(),
+    })
     this.#managers = store.view((view) => managerList(view))
     store.view((view) => this.#measured.load(view))
     this.#refreshPressureRelief()
@@ -167,6 +181,8 @@ class ManagerDispatcher implements Dispatcher {
     for (const session of [...this.#sessions.values()]) {
       this.#close(session, unavailable('manager-stopping', 'this manager is stopping'))
     }
+    this.#keeper?.stop()
+    this.#reportChecks.clear()
     this.#link.stop()
     this.#outbox.stop()
     return Promise.resolve()
@@ -193,7 +209,6 @@ class ManagerDispatcher implements Dispatcher {
   // Commits.
 
   #committed(commit: Commit): void {
-    this.#board?.apply(commit)
     if (this.#measured.apply(commit))
       for (const session of this.#sessions.values()) session.send({ $case: 'measured', value: this.#measured.message })
     for (const change of commit.changes) {
@@ -273,10 +288,26 @@ class ManagerDispatcher implements Dispatcher {
 
   /** Returns the number of nodes whose assignments have changed. */
   #flush(storeIndex: number): number {
-    const feeds = this.#board?.flush() ?? []
-    for (const feed of feeds) this.#byNode.get(feed.nodeId)?.flush(storeIndex, false)
+    const feeds = this.#keeper?.board.flush() ?? []
+    for (const feed of feeds) this.#byNode.get(feed.nodeId)?.flush(storeIndex)
     this.#outbox.programmedChanged()
     return feeds.length
+  }
+
+  #reopenFeeds(): void {
+    const board = this.#keeper?.board
+    if (board === undefined) return
+    const storeIndex = this.#components.store.view((view) => view.index)
+    for (const session of this.#sessions.values()) {
+      session.feed = board.open(session.nodeId)
+      session.sendAll(storeIndex, board.omissions.toKept())
+    }
+  }
+
+  #reportUnwritten(taskIds: readonly string[]): void {
+    const toNodeId = (id: string): string => this.#components.store.view((view) => view.get('task', id)?.nodeId ?? '')
+    for (const [nodeId, own] of Map.groupBy(taskIds, toNodeId))
+      this.#byNode.get(nodeId)?.send({ $case: 'unwritten', value: { taskIds: own } })
   }
 
   #programmedIndex(): { readonly storeIndex: number; readonly sessions: number } {
@@ -290,7 +321,7 @@ class ManagerDispatcher implements Dispatcher {
   session(channel: Channel<AgentFrame, DispatcherFrame>, caller: PeerIdentity): void {
     greet(this.#components.clock, channel, {
       admit: (hello, gone) => this.#admit(channel, caller, hello, AbortSignal.any([gone, this.#abort.signal])),
-      receive: (session, frame) => this.#receive(session, frame),
+      receive: (session, frame) => this.#receiveOrClose(session, frame),
       close: (session) => this.#close(session),
     })
   }
@@ -314,6 +345,7 @@ class ManagerDispatcher implements Dispatcher {
       void this.#confirm(session, gone)
       return session
     } catch (error) {
+      if (isBug(error)) this.#noteFault(caller.nodeId, error)
       if (!gone.aborted) channel.close(error as EssaimError)
       return undefined
     }
@@ -321,7 +353,7 @@ class ManagerDispatcher implements Dispatcher {
 
   #open(channel: Channel<AgentFrame, DispatcherFrame>, nodeId: string, hello: AgentHello): AgentSession {
     const { store, clock, random, logger } = this.#components
-    const board = this.#board
+    const board = this.#keeper?.board
     if (board === undefined) throw failedPrecondition('dispatcher-stopped', 'the dispatcher is not running')
     const earlier = this.#byNode.get(nodeId)
     if (earlier !== undefined)
@@ -334,6 +366,7 @@ class ManagerDispatcher implements Dispatcher {
       channel,
       description: hello.description,
       heardMs: clock.monotonicMs(),
+      featureLevel: hello.featureLevel,
     })
     session.isFirst = hello.isFirst === true
     this.#sessions.set(session.id, session)
@@ -353,7 +386,7 @@ class ManagerDispatcher implements Dispatcher {
           $case: 'certificate',
           value: { rootCaPem: trustRoot(view.cluster()), role: node.role, renewNow: true },
         })
-      session.flush(view.index, true)
+      session.sendAll(view.index, board.omissions.toKept())
     })
     const measured = this.#measured.message
     if (measured.serviceIds.length > 0) session.send({ $case: 'measured', value: measured })
@@ -379,7 +412,21 @@ class ManagerDispatcher implements Dispatcher {
 
   #drained(session: AgentSession): void {
     const storeIndex = this.#components.store.view((view) => view.index)
-    if (!session.closed && session.feed.pending.size > 0) session.flush(storeIndex, false)
+    if (!session.closed && session.feed.pending.size > 0) session.flush(storeIndex)
+  }
+
+  /** The agent repeats what a closed session has not acknowledged. */
+  #receiveOrClose(session: AgentSession, frame: AgentFrame): void {
+    try {
+      this.#receive(session, frame)
+    } catch (error) {
+      this.#noteFault(session.nodeId, error)
+      this.#close(session, unavailable('dispatcher-failed', 'the manager could not handle a message of this node'))
+    }
+  }
+
+  #noteFault(nodeId: string, error: unknown): void {
+    this.#components.store.faults.note({ part: 'dispatcher', object: { type: 'node', id: nodeId } }, error)
   }
 
   #receive(session: AgentSession, { frame }: AgentFrame): void {
@@ -388,10 +435,7 @@ class ManagerDispatcher implements Dispatcher {
     if (frame?.$case !== 'restartNotice') this.#heard(session)
     switch (frame?.$case) {
       case 'statuses':
-        this.#outbox.statuses(session, {
-          sequence: frame.value.sequence,
-          updates: this.#components.store.view((view) => acceptedUpdates(view, session.nodeId, frame.value.updates)),
-        })
+        this.#receiveStatuses(session, frame.value)
         break
       case 'description':
         this.#described(session, frame.value)
@@ -415,6 +459,19 @@ class ManagerDispatcher implements Dispatcher {
     }
   }
 
+  #receiveStatuses(session: AgentSession, { sequence, updates }: StatusBatch): void {
+    const { store } = this.#components
+    const accepted: TaskStatusUpdate[] = []
+    const taskIds: string[] = []
+    for (const update of updates) {
+      const accept = (): void =>
+        void accepted.push(...store.view((view) => acceptedUpdates(view, session.nodeId, [update])))
+      if (!this.#reportChecks.attempt({ type: 'task', id: update.taskId }, accept)) taskIds.push(update.taskId)
+    }
+    if (taskIds.length > 0) session.send({ $case: 'unwritten', value: { taskIds } })
+    this.#outbox.statuses(session, { sequence, updates: accepted })
+  }
+
   #described(session: AgentSession, description: NodeDescription): void {
     const refusal = descriptionRefusal(description)
     if (refusal) {
@@ -435,7 +492,7 @@ class ManagerDispatcher implements Dispatcher {
     session.closed = true
     this.#sessions.delete(session.id)
     if (this.#byNode.get(session.nodeId) === session) this.#byNode.delete(session.nodeId)
-    this.#board?.close(session.feed)
+    this.#keeper?.board.close(session.feed)
     this.#outbox.closed(session)
     this.#outbox.programmedChanged()
     this.logs.closed(session.nodeId, session.channel.send)

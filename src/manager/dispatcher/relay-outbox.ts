@@ -34,6 +34,8 @@ export interface OutboxCallbacks {
   sessions(): Iterable<RelayedSession>
   /** Everything that the session sent up to this batch is committed. */
   acknowledged(sessionId: string, agentSequence: number): void
+  /** The leader could not store the statuses of these tasks. */
+  unwritten(taskIds: readonly string[]): void
   superseded(sessionId: string): void
   refused(sessionId: string, reason: string): void
   /**
@@ -304,6 +306,7 @@ export class RelayOutbox {
   #receive(down: RelayDown): void {
     const frame = down.frame
     if (frame?.$case === 'acknowledgedSequence') this.#acknowledge(frame.value)
+    else if (frame?.$case === 'unwritten') this.#callbacks.unwritten(frame.value.taskIds)
     else if (frame?.$case === 'session') {
       if (frame.value.superseded) this.#callbacks.superseded(frame.value.sessionId)
       else if (frame.value.refusal !== '') this.#callbacks.refused(frame.value.sessionId, frame.value.refusal)

@@ -2,14 +2,20 @@
  * An agent's session at this manager. Numbers the frames to the agent and records which of them its data plane has
  * applied.
  */
-import type { AssignmentChange, Assignments, AgentFrame, DispatcherFrame } from '../../../proto/gen/dispatcher.ts'
+import {
+  AssignmentChange,
+  type Assignments,
+  type AgentFrame,
+  type DispatcherFrame,
+  type KeptAssignments,
+} from '../../../proto/gen/dispatcher.ts'
 import type { NodeDescription } from '../../../proto/gen/objects.ts'
-import { estimateBytes } from './assignments/items.ts'
+import { KEPT_ASSIGNMENTS_LEVEL } from '../../shared/base/feature-level.ts'
 import type { NodeFeed } from './assignments/node-feed.ts'
 import type { Channel } from './channel.ts'
 import type { RelayedSession } from './relay-outbox.ts'
 
-/** A quarter of grpc-js's default message limit (4 MiB), because sizes are only estimated. */
+/** Well below the size of the largest message that an agent accepts. */
 const FRAME_BYTES = 1_048_576
 
 /**
@@ -22,7 +28,7 @@ function cutFrames(
   const parts: AssignmentChange[][] = [[]]
   let bytes = 0
   for (const change of changes) {
-    const size = estimateBytes(change)
+    const size = AssignmentChange.encode(change).pos
     if (bytes > 0 && bytes + size > FRAME_BYTES) {
       parts.push([])
       bytes = 0
@@ -49,7 +55,7 @@ export class AgentSession implements RelayedSession {
   readonly id: string
   readonly nodeId: string
   readonly address: string
-  readonly feed: NodeFeed
+  feed: NodeFeed
   readonly channel: Channel<AgentFrame, DispatcherFrame>
   description: NodeDescription | undefined
   heardMs: number
@@ -57,6 +63,9 @@ export class AgentSession implements RelayedSession {
   /** Above 0 if the agent announced a restart that may take this long. */
   graceMs = 0
   isFirst = false
+  readonly #featureLevel: number
+  /** Set while the agent gets no assignments at all. */
+  #isWithheld = false
   #sequence = 0
   #isConfirmed = false
   #unprogrammed: { readonly sequence: number; readonly storeIndex: number }[] = []
@@ -70,7 +79,10 @@ export class AgentSession implements RelayedSession {
     readonly channel: Channel<AgentFrame, DispatcherFrame>
     readonly description: NodeDescription | undefined
     readonly heardMs: number
+    /** The level of the agent's build. */
+    readonly featureLevel: number
   }) {
+    this.#featureLevel = facts.featureLevel
     this.id = facts.id
     this.nodeId = facts.nodeId
     this.address = facts.address
@@ -85,26 +97,38 @@ export class AgentSession implements RelayedSession {
   }
 
   /** Sends the pending changes of the feed. While the agent does not read, they are merged in the feed instead. */
-  flush(storeIndex: number, complete: boolean): void {
-    if (complete || (this.channel.writable && this.feed.pending.size > 0)) this.#sendPending(storeIndex, complete)
+  flush(storeIndex: number): void {
+    if (this.channel.writable && this.feed.pending.size > 0) this.#sendPending(storeIndex)
+  }
+
+  /**
+   * Sends the complete set of a feed that was just opened. An older agent would delete what the set omits, so it gets
+   * nothing until a later set omits nothing.
+   */
+  sendAll(storeIndex: number, kept: KeptAssignments | undefined): void {
+    this.#isWithheld = kept !== undefined && this.#featureLevel < KEPT_ASSIGNMENTS_LEVEL
+    this.#sendPending(storeIndex, { kept })
   }
 
   /** Tells the agent that its assignments are up to date. Call this when the feed has all changes up to the index. */
   confirm(storeIndex: number): void {
     // Changes may take several frames, and the agent must have all of them first.
-    if (this.feed.pending.size > 0) this.#sendPending(storeIndex, false)
+    if (this.feed.pending.size > 0) this.#sendPending(storeIndex)
     this.#isConfirmed = true
-    this.#sendPending(storeIndex, false)
+    this.#sendPending(storeIndex)
   }
 
-  #sendPending(storeIndex: number, complete: boolean): void {
-    if (this.closed) return
+  #sendPending(storeIndex: number, completeSet?: { readonly kept: KeptAssignments | undefined }): void {
+    if (this.closed || this.#isWithheld) return
+    const complete = completeSet !== undefined
     const changes: AssignmentChange[] = []
     for (const change of this.feed.pending.values()) if (!complete || !change.removed) changes.push(change)
     this.feed.pending.clear()
     for (const frame of cutFrames(changes, { complete, sequence: this.#sequence + 1, storeIndex })) {
       this.#sequence = frame.sequence
-      this.send({ $case: 'assignments', value: this.#isConfirmed ? frame : { ...frame, unconfirmed: true } })
+      const kept = frame.last ? completeSet?.kept : undefined
+      const value = { ...frame, ...(kept && { kept }), ...(!this.#isConfirmed && { unconfirmed: true }) }
+      this.send({ $case: 'assignments', value })
     }
     this.#unprogrammed.push({ sequence: this.#sequence, storeIndex })
     if (this.#unprogrammed.length > MAX_UNPROGRAMMED) this.#unprogrammed.shift()

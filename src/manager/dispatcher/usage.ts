@@ -2,6 +2,8 @@
 import type { Service } from '../../../proto/gen/objects.ts'
 import { UsageReport, type MeasuredServices, type NodeSample } from '../../../proto/gen/usage.ts'
 import type { Clock } from '../../shared/base/clock.ts'
+import { Faults } from '../../shared/base/faults.ts'
+import { silentLogger } from '../../shared/base/logger.ts'
 import type { Commit, ReadView } from '../store/contract.ts'
 import type { ClusterUsage } from '../usage.ts'
 
@@ -40,8 +42,10 @@ class NewestByNode<Value> {
   /** Ordered from the oldest value to the newest. */
   readonly #byNode = new Map<string, { readonly value: Value; readonly atMs: number }>()
   readonly #listeners = new Set<(nodeId: string, value: Value) => void>()
+  readonly #faults: Faults
 
-  constructor(clock: Clock, lifeMs: number) {
+  constructor(clock: Clock, faults: Faults, lifeMs: number) {
+    this.#faults = faults
     this.#clock = clock
     this.#lifeMs = lifeMs
   }
@@ -50,7 +54,14 @@ class NewestByNode<Value> {
     this.#expire()
     this.#byNode.delete(nodeId)
     this.#byNode.set(nodeId, { value, atMs: this.#clock.monotonicMs() })
-    for (const listener of this.#listeners) listener(nodeId, value)
+    for (const listener of this.#listeners) {
+      try {
+        listener(nodeId, value)
+      } catch (error) {
+        // The node's next report replaces this one.
+        this.#faults.note({ part: 'reading of usage reports', object: { type: 'node', id: nodeId } }, error)
+      }
+    }
   }
 
   all(): ReadonlyMap<string, Value> {
@@ -75,9 +86,9 @@ export class UsageTable implements ClusterUsage {
   readonly #reports: NewestByNode<UsageReport>
   readonly #samples: NewestByNode<NodeSample>
 
-  constructor(clock: Clock) {
-    this.#reports = new NewestByNode(clock, REPORT_LIFE_MS)
-    this.#samples = new NewestByNode(clock, SAMPLE_LIFE_MS)
+  constructor(clock: Clock, faults = new Faults({ clock, logger: silentLogger })) {
+    this.#reports = new NewestByNode(clock, faults, REPORT_LIFE_MS)
+    this.#samples = new NewestByNode(clock, faults, SAMPLE_LIFE_MS)
   }
 
   put(nodeId: string, report: UsageReport): void {

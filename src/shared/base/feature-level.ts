@@ -8,7 +8,7 @@ import { failedPrecondition } from './errors.ts'
  * The cluster object holds the level in force. Managers write nothing that needs a higher level. The leader raises the
  * level once every manager supports it, and no `swarm upgrade` is open. After that, an earlier build refuses the log.
  */
-export const FEATURE_LEVEL = 12
+export const FEATURE_LEVEL = 13
 
 /**
  * The level of the oldest build that can be in a cluster with this one. Its features need no check. A store from an old
@@ -54,6 +54,9 @@ export const RUN_USERS_LEVEL = 12
 
 /** From this level on, a stack's account records that it has lost a grant. Earlier managers would drop that. */
 export const REVOCATION_LEVEL = 12
+
+/** An agent of this level can be told to keep the assignments that its manager cannot compute. */
+export const KEPT_ASSIGNMENTS_LEVEL = 13
 
 /**
  * Checks that the cluster supports a feature. Code that sends a request to the leader may have to call this too: a

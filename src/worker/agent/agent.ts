@@ -316,6 +316,9 @@ export class Agent {
       case 'statusAck':
         this.#components.reporter.acknowledged(frame.value.sequence)
         break
+      case 'unwritten':
+        this.#components.reporter.unwritten(frame.value.taskIds)
+        break
       case 'managers':
         this.#picker.replace(frame.value.managers)
         this.#worker.managersChanged(frame.value.managers)

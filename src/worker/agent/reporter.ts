@@ -6,6 +6,7 @@
  */
 import type { StatusBatch } from '../../../proto/gen/dispatcher.ts'
 import type { TaskStatus } from '../../../proto/gen/objects.ts'
+import { nextBackoffMs } from '../../shared/base/bulkhead.ts'
 import type { Clock, Timer } from '../../shared/base/clock.ts'
 
 /** Delay if no batch is waiting for its acknowledgement. It is short, and combines statuses that arrive together. */
@@ -29,11 +30,14 @@ export class StatusReporter {
   readonly #unsent = new Set<string>()
   /** Whether a status that must not be delayed is among the unsent ones. */
   #isUrgent = false
-  #inFlight: { readonly sequence: number; readonly sent: ReadonlyMap<string, TaskStatus> }[] = []
+  #inFlight: { readonly sequence: number; readonly sent: Map<string, TaskStatus> }[] = []
   #send: ((batch: StatusBatch) => void) | undefined
   #sequence = 0
   #timer: Timer | undefined
   #timerIsUrgent = false
+  /** Sends the statuses again that the leader could not store. */
+  #retry: Timer | undefined
+  #backoffMs = 0
 
   constructor(clock: Clock, mergeMs: number) {
     this.#clock = clock
@@ -67,6 +71,20 @@ export class StatusReporter {
     this.#send = undefined
     this.#timer?.clear()
     this.#timer = undefined
+    this.#retry?.clear()
+    this.#retry = undefined
+  }
+
+  /** Exempts the tasks' statuses from their acknowledgement, and sends them again after a pause. */
+  unwritten(taskIds: readonly string[]): void {
+    for (const { sent } of this.#inFlight) for (const taskId of taskIds) sent.delete(taskId)
+    if (this.#retry !== undefined) return
+    this.#backoffMs = nextBackoffMs(this.#backoffMs)
+    this.#retry = this.#clock.after(this.#backoffMs, () => {
+      this.#retry = undefined
+      for (const taskId of this.#kept.keys()) this.#unsent.add(taskId)
+      this.#arm()
+    })
   }
 
   acknowledged(sequence: number): void {
@@ -76,6 +94,7 @@ export class StatusReporter {
       for (const [taskId, status] of batch.sent) if (this.#kept.get(taskId) === status) this.#kept.delete(taskId)
     }
     this.#inFlight = remaining
+    if (this.#kept.size === 0) this.#backoffMs = 0
     this.#arm()
   }
 

@@ -17,6 +17,7 @@ import type {
   TaskEndpoint,
 } from '../../../proto/gen/dispatcher.ts'
 import type { Config, Network, Secret, Task, Volume } from '../../../proto/gen/objects.ts'
+import { carryOver } from './kept-items.ts'
 
 export interface AssignedItems {
   readonly tasks: ReadonlyMap<string, Task>
@@ -41,7 +42,7 @@ export interface AssignedItems {
   readonly httpChallenges: ReadonlyMap<string, HttpChallenge>
 }
 
-type MutableItems = {
+export type MutableItems = {
   readonly [Kind in ItemKind]: AssignedItems[Kind] extends ReadonlyMap<string, infer Item> ? Map<string, Item> : never
 }
 
@@ -136,7 +137,8 @@ export class AssignmentSet {
     this.#building = frame.last ? undefined : building
     if (!frame.last) return { verdict: 'partial' }
     this.#seenStoreIndex = frame.storeIndex
-    const changes = difference(this.#items, building)
+    if (frame.kept) carryOver(this.#items, building, frame.kept)
+    const changes = difference(this.#items, building, frame.kept !== undefined)
     this.#items = building
     return { verdict: 'taken', complete: true, changes, networkChanged: true }
   }
@@ -154,12 +156,13 @@ export class AssignmentSet {
   }
 }
 
-/** Returns the changes between two complete sets. All items of the new set count as changed. */
-function difference(before: AssignedItems, after: AssignedItems): readonly ItemChange[] {
+/** Returns the changes between two complete sets. All items that the manager has sent count as changed. */
+function difference(before: AssignedItems, after: AssignedItems, isCarried: boolean): readonly ItemChange[] {
   const changes: ItemChange[] = []
   for (const kind of Object.keys(after) as ItemKind[]) {
     for (const key of before[kind].keys()) if (!after[kind].has(key)) changes.push({ kind, key, removed: true })
-    for (const key of after[kind].keys()) changes.push({ kind, key, removed: false })
+    for (const [key, item] of after[kind])
+      if (!isCarried || item !== before[kind].get(key)) changes.push({ kind, key, removed: false })
   }
   return changes
 }

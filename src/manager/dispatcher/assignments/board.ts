@@ -4,11 +4,21 @@
  * Each node has a `NodeFeed`, and each network in use has a `NetworkChannel`. A change of a task affects only the
  * task's node and the nodes on its networks. Objects are scanned only when a node or network is first used here. The
  * caller must pass every commit to `apply`, in order, and call `flush` before it sends frames.
+ *
+ * If the work for one object throws, the nodes are told nothing about it, and it joins the `omissions`.
  */
 import type { NodePeer } from '../../../../proto/gen/dispatcher.ts'
-import type { Network, Node, Service, Task, Volume } from '../../../../proto/gen/objects.ts'
-import type { Change, Commit, ReadView } from '../../store/contract.ts'
-import { concernedNodes, volumeKeys } from '../../store/index.ts'
+import {
+  TaskState,
+  type Network,
+  type Node,
+  type Service,
+  type Task,
+  type Volume,
+} from '../../../../proto/gen/objects.ts'
+import type { FaultObject } from '../../../shared/base/faults.ts'
+import type { Change, Commit, ReadView, Store } from '../../store/contract.ts'
+import { concernedNodes, toFaultObject, volumeKeys } from '../../store/index.ts'
 import { AddressChannel } from './address-channel.ts'
 import { HttpChannel, type KeyedChange } from './http-channel.ts'
 import {
@@ -20,22 +30,31 @@ import {
   networksOfService,
   toPeer,
   samePeer,
+  isAssigned,
+  taskKey,
+  upsert,
 } from './items.ts'
 import { NetworkChannel } from './network-channel.ts'
 import { NodeFeed, type FeedContext } from './node-feed.ts'
+import { Omissions } from './omissions.ts'
 
-export interface BoardStore {
-  view<T>(read: (view: ReadView) => T): T
+export interface BoardCallbacks {
+  /** Called at least once when changes wait for `flush`. */
+  readonly onDirty: () => void
+  /** Called after each error that has caused an omission. */
+  readonly onFault: () => void
+  readonly issueTicket: FeedContext['issueTicket']
 }
 
 export class AssignmentBoard {
-  readonly #store: BoardStore
+  readonly omissions: Omissions
+  readonly #store: Store
   readonly #feeds = new Map<string, NodeFeed>()
   readonly #channels = new Map<string, NetworkChannel>()
   readonly #peers = new Map<string, NodePeer>()
   readonly #nodes = new Map<string, Node>()
   readonly #meshServices = new Set<string>()
-  readonly #http = new HttpChannel()
+  readonly #http: HttpChannel
   readonly #addresses = new AddressChannel()
   /**
    * All nodes know the managers, because the manager on which a service was created may be the only source of its
@@ -48,31 +67,58 @@ export class AssignmentBoard {
   readonly #issueTicket: FeedContext['issueTicket']
   #ingressId: string | undefined
   #isIngressNeeded = false
+  /** What is missing may need the ingress network. */
+  #isPartlyLoaded = false
   #subnets: readonly string[] = []
 
-  /** `onDirty` is called at least once when changes wait for `flush`. */
-  constructor(store: BoardStore, onDirty: () => void, issueTicket: FeedContext['issueTicket']) {
+  constructor(store: Store, { onDirty, onFault, issueTicket }: BoardCallbacks) {
     this.#store = store
     this.#onDirty = onDirty
     this.#issueTicket = issueTicket
-    this.#load()
+    this.omissions = new Omissions(store.faults, onFault)
+    this.#http = new HttpChannel(this.omissions.attempt)
+    store.view((view) => this.#load(view))
   }
 
-  #load(): void {
-    this.#store.view((view) => {
-      for (const network of view.list('network')) if (network.spec?.ingress === true) this.#ingressId = network.id
-      for (const node of view.list('node')) this.#setNode(node.id, node)
-      for (const service of view.list('service')) if (meshPorts(service).length > 0) this.#meshServices.add(service.id)
-      this.#http.load(view)
-      this.#addresses.load(view)
-    })
+  #load(view: ReadView): void {
+    for (const network of view.list('network')) if (network.spec?.ingress === true) this.#ingressId = network.id
+    for (const kind of ['node', 'service'] as const)
+      for (const object of view.list(kind)) this.#attemptChange({ kind, type: 'create', object })
+    this.omissions.attemptSection('http', () => this.#http.load(view))
+    this.omissions.attemptSection('nodeAddresses', () => this.#addresses.load(view))
     this.#refreshSubnets()
+    this.#isPartlyLoaded = !this.omissions.isEmpty
     this.#isIngressNeeded = this.#needsIngress()
+  }
+
+  /** Repeats the work that has failed. Returns true if some of it succeeds now, or is no longer needed. */
+  retryOmissions(): boolean {
+    const { omissions } = this
+    return this.#store.view((view) => {
+      const loaders = { http: new HttpChannel(omissions.attempt), nodeAddresses: new AddressChannel() }
+      const results = [
+        ...[...omissions.sections].map((section) => omissions.succeeds(section, () => loaders[section].load(view))),
+        ...[...omissions.objects.values()].map((object) =>
+          omissions.succeeds(object, () => this.#reapply(view, object)),
+        ),
+      ]
+      return results.includes(true)
+    })
+  }
+
+  #reapply(view: ReadView, { type: kind, id }: FaultObject): void {
+    const object = kind === 'route' || kind === 'stack' ? undefined : view.get(kind, id)
+    if (object === undefined) return
+    const change = { kind, type: 'create', object } as Change
+    this.#attemptChange(change)
+    if (kind === 'service') this.#followHttp([change])
   }
 
   /** Returns whether all nodes must be on the ingress network, to serve published ports or HTTP routes. */
   #needsIngress(): boolean {
-    return this.#ingressId !== undefined && (this.#meshServices.size > 0 || this.#http.isEnabled)
+    return (
+      this.#ingressId !== undefined && (this.#meshServices.size > 0 || this.#http.isEnabled || this.#isPartlyLoaded)
+    )
   }
 
   /**
@@ -85,8 +131,9 @@ export class AssignmentBoard {
     this.#feeds.set(nodeId, feed)
     for (const managerId of this.#managers) feed.acquirePeer(managerId)
     this.#store.view((view) => {
-      for (const volume of view.byName('volume', volumeKeys.node(nodeId))) feed.setVolume(volume.id, volume)
-      for (const task of view.tasks({ nodeId })) feed.setTask(task.id, task)
+      for (const volume of view.byName('volume', volumeKeys.node(nodeId)))
+        this.omissions.attempt({ type: 'volume', id: volume.id }, () => feed.setVolume(volume.id, volume))
+      for (const task of view.tasks({ nodeId })) this.#attemptTask(task, () => this.#assign(feed, task))
     })
     if (this.#isIngressNeeded && this.#ingressId !== undefined) feed.setIngress(this.#ingressId, true)
     this.#sendHttp(feed, this.#http.items())
@@ -119,36 +166,38 @@ export class AssignmentBoard {
   }
 
   #openChannel(networkId: string): NetworkChannel | undefined {
-    const known = this.#channels.get(networkId)
-    if (known !== undefined) return known
-    return this.#store.view((view) => {
-      const network = view.get('network', networkId)
-      if (network === undefined) return undefined
-      const channel = new NetworkChannel(network, (changed) => {
-        this.#dirtyChannels.add(changed)
-        this.#onDirty()
-      })
-      for (const task of view.tasks({ networkId })) channel.setTask(task.id, task, this.#nodes.get(task.nodeId))
-      for (const service of view.servicesUsing('network', networkId)) channel.setService(service.id, service)
-      if (channel.ingress) {
-        for (const id of this.#meshServices) channel.setService(id, view.get('service', id))
-      }
-      // The first subscriber receives everything as items.
-      channel.pending.clear()
-      this.#channels.set(networkId, channel)
-      return channel
-    })
+    if (!this.#channels.has(networkId)) {
+      const create = (): void => this.#store.view((view) => this.#createChannel(view, networkId))
+      this.omissions.attempt({ type: 'network', id: networkId }, create)
+    }
+    return this.#channels.get(networkId)
   }
 
-  apply(commit: Commit): void {
-    for (const change of commit.changes) this.#applyChange(change)
-    if (this.#http.follow(commit.changes)) {
-      const changes = this.#store.view((view) => this.#http.refresh(view))
-      for (const feed of this.#feeds.values()) this.#sendHttp(feed, changes)
-    }
-    if (commit.changes.some(({ kind }) => kind === 'network')) this.#refreshSubnets()
-    for (const [key, change] of this.#store.view((view) => this.#addresses.apply(view, commit.changes)))
-      for (const feed of this.#feeds.values()) feed.put(key, change)
+  #createChannel(view: ReadView, networkId: string): void {
+    const network = view.get('network', networkId)
+    if (network === undefined) return
+    const channel = new NetworkChannel(network, (changed) => {
+      this.#dirtyChannels.add(changed)
+      this.#onDirty()
+    })
+    for (const task of view.tasks({ networkId }))
+      this.#attemptTask(task, () => channel.setTask(task.id, task, this.#nodes.get(task.nodeId)))
+    const attachedIds = [...view.servicesUsing('network', networkId)].map(({ id }) => id)
+    for (const id of [...attachedIds, ...(channel.ingress ? this.#meshServices : [])])
+      this.omissions.attempt({ type: 'service', id }, () => channel.setService(id, view.get('service', id)))
+    // The first subscriber receives everything as items.
+    channel.pending.clear()
+    this.#channels.set(networkId, channel)
+  }
+
+  apply({ changes }: Commit): void {
+    for (const change of changes) this.#attemptChange(change)
+    this.#followHttp(changes)
+    if (changes.some(({ kind }) => kind === 'network')) this.#refreshSubnets()
+    this.omissions.attemptSection('nodeAddresses', () => {
+      for (const [key, change] of this.#store.view((view) => this.#addresses.apply(view, changes)))
+        for (const feed of this.#feeds.values()) feed.put(key, change)
+    })
     const isNeeded = this.#needsIngress()
     if (isNeeded !== this.#isIngressNeeded && this.#ingressId !== undefined) {
       this.#isIngressNeeded = isNeeded
@@ -156,8 +205,48 @@ export class AssignmentBoard {
     }
   }
 
+  #followHttp(changes: readonly Change[]): void {
+    this.omissions.attemptSection('http', () => {
+      if (!this.#http.follow(changes)) return
+      const items = this.#store.view((view) => this.#http.refresh(view))
+      for (const feed of this.#feeds.values()) this.#sendHttp(feed, items)
+    })
+  }
+
+  #attemptChange(change: Change): void {
+    const object = toFaultObject(change.kind, change.object.id)
+    const apply = (): void => this.#applyChange(change)
+    if (object?.type === 'task') this.#attemptTask(change.object as Task, apply)
+    else if (object !== undefined) this.omissions.attempt(object, apply)
+  }
+
+  /**
+   * A task that must stop or has ended is withdrawn even if its work throws. Otherwise nobody could remove it, and its
+   * endpoint would lead to the next owner of its address.
+   */
+  #attemptTask(task: Task, work: () => void): void {
+    if (this.omissions.attempt({ type: 'task', id: task.id }, work)) return
+    if (task.desiredState <= TaskState.COMPLETE && (task.status?.state ?? TaskState.NEW) <= TaskState.RUNNING) return
+    this.omissions.keptIds.delete(task.id)
+    for (const { networkId } of task.networks) this.#channels.get(networkId)?.removeTask(task.id)
+    if (isAssigned(task)) this.#feeds.get(task.nodeId)?.put(taskKey(task.id), upsert({ $case: 'task', value: task }))
+  }
+
+  /** Without the addresses of all nodes, a contained task could reach their ports. So it does not start. */
+  #assign(feed: NodeFeed, task: Task): void {
+    const isNew = task.status?.state === TaskState.ASSIGNED && task.desiredState <= TaskState.COMPLETE
+    const mustWait = isNew && task.containment !== undefined && this.omissions.sections.has('nodeAddresses')
+    if (mustWait) this.omissions.keptIds.add(task.id)
+    else feed.setTask(task.id, task)
+  }
+
   #refreshSubnets(): void {
-    const subnets = this.#store.view((view) => overlaySubnetsOf(view.list('network')))
+    const subnets: string[] = []
+    this.#store.view((view) => {
+      for (const network of view.list('network'))
+        this.omissions.attempt({ type: 'network', id: network.id }, () => subnets.push(...overlaySubnetsOf(network)))
+    })
+    subnets.sort()
     if (subnets.join() === this.#subnets.join()) return
     this.#subnets = subnets
     for (const feed of this.#feeds.values()) feed.put(SUBNETS_KEY, toSubnetsItem(subnets))
@@ -181,30 +270,16 @@ export class AssignmentBoard {
       case 'volume':
         this.#setVolume(change.object as Volume, change.previous as Volume | undefined, gone)
         break
-      case 'acmeAccount':
-      case 'acmeCertificate':
-      case 'backupRepository':
-      case 'serviceVersions':
-      case 'estimate':
-      case 'release':
-      case 'releaseContent':
-      case 'releaseImages':
-      case 'user':
-      case 'stackSettings':
-      case 'stackTags':
-      case 'stackVariables':
-      case 'gitSource':
-      case 'cluster':
-      case 'secret':
-      case 'config':
-        // Secrets and configs are immutable. A node receives them when its first task uses them.
-        break
+      default:
+      // Secrets and configs are immutable. A node receives them when its first task uses them.
     }
   }
 
   #setTask(task: Task, previous: Task | undefined, gone: boolean): void {
     const current = gone ? undefined : task
-    this.#feeds.get(task.nodeId)?.setTask(task.id, current)
+    const feed = this.#feeds.get(task.nodeId)
+    if (gone) feed?.setTask(task.id, undefined)
+    else if (feed !== undefined) this.#assign(feed, task)
     if (previous !== undefined && previous.nodeId !== task.nodeId)
       this.#feeds.get(previous.nodeId)?.setTask(task.id, undefined)
     const node = this.#nodes.get(task.nodeId)
@@ -247,7 +322,7 @@ export class AssignmentBoard {
   /** Updates all peers, because their gateway addresses depend on the new ingress network. */
   #refreshPeers(): void {
     this.#store.view((view) => {
-      for (const node of view.list('node')) this.#setNode(node.id, node)
+      for (const object of view.list('node')) this.#attemptChange({ kind: 'node', type: 'create', object })
     })
   }
 
@@ -289,7 +364,9 @@ export class AssignmentBoard {
   #refreshEndpoints(nodeId: string, node: Node | undefined): void {
     this.#store.view((view) => {
       for (const task of view.tasks({ nodeId })) {
-        for (const attachment of task.networks) this.#channels.get(attachment.networkId)?.setTask(task.id, task, node)
+        this.#attemptTask(task, () => {
+          for (const { networkId } of task.networks) this.#channels.get(networkId)?.setTask(task.id, task, node)
+        })
       }
     })
   }

@@ -5,13 +5,21 @@
  */
 import { isDeepStrictEqual } from 'node:util'
 import { HttpCertificate, type AssignmentChange, type HttpService } from '../../../../proto/gen/dispatcher.ts'
-import type { Release, Task } from '../../../../proto/gen/objects.ts'
+import type { Release, Service, Task } from '../../../../proto/gen/objects.ts'
 import { pendingChallenges, servedCertificates } from '../../acme/served.ts'
-import { findLoginServices, hasRoutes, httpListeners, httpServices, toHttpServices } from '../../http-services.ts'
+import {
+  findLoginServices,
+  hasRoutes,
+  httpListeners,
+  importedServices,
+  listHttpSources,
+  toHttpServices,
+} from '../../http-services.ts'
 import { findStage } from '../../release-stages.ts'
 import { listServices } from '../../stack-index.ts'
 import type { Change, ObjectKind, ReadView } from '../../store/contract.ts'
 import { Handovers } from './handovers.ts'
+import type { Attempt } from './omissions.ts'
 
 type Item = NonNullable<AssignmentChange['item']>
 export type KeyedChange = readonly [key: string, change: AssignmentChange]
@@ -24,7 +32,13 @@ const GLOBAL_KINDS: readonly ObjectKind[] = ['cluster', 'user', 'secret', 'acmeC
 
 const toServiceKey = (serviceId: string): string => `http-service:${serviceId}`
 
+const attemptUnguarded: Attempt = (_object, work) => {
+  work()
+  return true
+}
+
 export class HttpChannel {
+  readonly #attempt: Attempt
   readonly #items = new Map<string, Item>()
   /** The services and stacks that have changed since the last refresh. Undefined if all items must be read again. */
   #changed: { readonly serviceIds: Set<string>; readonly stacks: Set<string> } | undefined
@@ -33,9 +47,14 @@ export class HttpChannel {
   #dashboardDomain = ''
   readonly #handovers = new Handovers()
 
+  /** @param attempt runs the work for each service and task. A service for which it fails keeps its item */
+  constructor(attempt = attemptUnguarded) {
+    this.#attempt = attempt
+  }
+
   /** Reads the store for the first time. */
   load(view: ReadView): void {
-    for (const task of view.list('task')) this.#handovers.follow(task)
+    for (const task of view.list('task')) this.#followTask(task)
     this.refresh(view)
   }
 
@@ -43,7 +62,7 @@ export class HttpChannel {
   follow(changes: readonly Change[]): boolean {
     const relevant = changes.filter(({ kind, object }) => {
       // A route's own tasks reach the proxies as endpoints of the ingress network, and not through this channel.
-      if (kind === 'task') return this.#handovers.follow(object as Task)
+      if (kind === 'task') return this.#followTask(object as Task)
       if (kind === 'service') this.#changed?.serviceIds.add(object.id)
       else if (kind === 'release') this.#changed?.stacks.add((object as Release).stack)
       else if (GLOBAL_KINDS.includes(kind)) this.#changed = undefined
@@ -51,6 +70,12 @@ export class HttpChannel {
       return true
     })
     return relevant.length > 0
+  }
+
+  #followTask(task: Task): boolean {
+    let isRelevant = false
+    this.#attempt({ type: 'task', id: task.id }, () => (isRelevant = this.#handovers.follow(task)))
+    return isRelevant
   }
 
   get isEnabled(): boolean {
@@ -86,7 +111,9 @@ export class HttpChannel {
     const earlierDependentIds = this.#dependentIds
     this.#dependentIds = [...logins, ...needs.keys()]
     if (changed === undefined) {
-      const entries = [listenersEntry, ...toServiceEntries(view, httpServices(view), needs), ...listTlsEntries(view)]
+      const imported = toServiceEntries(view, importedServices(view), needs)
+      const converted = listHttpSources(view).flatMap((service) => this.#convert(view, service, needs))
+      const entries = [listenersEntry, ...imported, ...converted, ...listTlsEntries(view)]
       return this.#replace(view, [...this.#items.keys()], entries)
     }
 
@@ -95,8 +122,18 @@ export class HttpChannel {
     const services = ids
       .flatMap((id) => view.get('service', id) ?? [])
       .filter((service) => logins.has(service.id) || hasRoutes(service, view))
-    const entries = [listenersEntry, ...toServiceEntries(view, toHttpServices(view, services), needs)]
+    const entries = [listenersEntry, ...services.flatMap((service) => this.#convert(view, service, needs))]
     return this.#replace(view, ids.map(toServiceKey), entries)
+  }
+
+  #convert(view: ReadView, service: Service, needs: Needs): readonly Entry[] {
+    const key = toServiceKey(service.id)
+    const known = this.#items.get(key)
+    let entries: readonly Entry[] = known === undefined ? [] : [[key, known]]
+    this.#attempt({ type: 'service', id: service.id }, () => {
+      entries = toServiceEntries(view, toHttpServices(view, [service]), needs)
+    })
+    return entries
   }
 
   /** Stores the entries, and removes the other items of `keys`. Returns the differences. */

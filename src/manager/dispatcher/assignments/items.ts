@@ -6,7 +6,6 @@
 import { hash } from 'node:crypto'
 import { isDeepStrictEqual } from 'node:util'
 import {
-  NodeAddresses,
   OwnName,
   ServiceEndpoint,
   TaskEndpoint,
@@ -113,7 +112,7 @@ export function concernsAgent(before: Task, after: Task): boolean {
     before.specVersion !== after.specVersion ||
     before.networks.length !== after.networks.length ||
     before.networks.some((attachment, at) => attachment.addresses.join() !== after.networks[at]?.addresses.join()) ||
-    portsText(before.endpoint?.ports ?? []) !== portsText(after.endpoint?.ports ?? [])
+    !samePorts(before.endpoint?.ports ?? [], after.endpoint?.ports ?? [])
   )
 }
 
@@ -318,7 +317,7 @@ export function sameService(a: ServiceEndpoint | undefined, b: ServiceEndpoint |
     a.ownName === b.ownName &&
     isDeepStrictEqual(a.slotAddresses, b.slotAddresses) &&
     a.aliases.join() === b.aliases.join() &&
-    portsText(a.ports) === portsText(b.ports)
+    samePorts(a.ports, b.ports)
   )
 }
 
@@ -334,16 +333,19 @@ export function samePeer(a: NodePeer | undefined, b: NodePeer): boolean {
   )
 }
 
+function samePorts(a: readonly PortConfig[], b: readonly PortConfig[]): boolean {
+  return a === b || portsText(a) === portsText(b)
+}
+
 function portsText(ports: readonly PortConfig[]): string {
   return ports
     .map((port) => [port.protocol, port.hostAddress, port.publishedPort, port.targetPort, port.mode].join('/'))
     .join()
 }
 
-/** Returns the subnets of all networks whose addresses the managers assign. */
-export function overlaySubnetsOf(networks: Iterable<Network>): readonly string[] {
-  const configs = [...networks].flatMap((network) => (network.nodeLocal ? [] : (network.ipam?.configs ?? [])))
-  return configs.map(({ subnet }) => subnet).sort()
+/** Returns the subnets of the network, if the managers assign its addresses. */
+export function overlaySubnetsOf({ nodeLocal, ipam }: Network): readonly string[] {
+  return nodeLocal ? [] : (ipam?.configs ?? []).map(({ subnet }) => subnet)
 }
 
 export const toSubnetsItem = (subnets: readonly string[]): AssignmentChange =>
@@ -393,18 +395,3 @@ export const removedEndpoint = (taskId: string, networkId: string): AssignmentCh
     $case: 'endpoint',
     value: TaskEndpoint.fromPartial({ taskId, networkId }),
   })
-
-/**
- * Returns a rough size in the encoding, used to split frames. Secrets and configs count with their data, other items
- * with a typical size.
- */
-export function estimateBytes(change: AssignmentChange): number {
-  const item = change.item
-  if (item?.$case === 'httpService' || item?.$case === 'httpCertificate') return JSON.stringify(item.value).length
-  if (change.removed || item === undefined) return 64
-  if (item.$case === 'secret' || item.$case === 'config') return 256 + (item.value.spec?.data.length ?? 0)
-  if (item.$case === 'overlaySubnets') return item.value.subnets.join().length
-  if (item.$case === 'nodeAddresses') return NodeAddresses.encode(item.value).pos
-  if (item.$case === 'volume') return Volume.encode(item.value).pos
-  return item.$case === 'task' ? 2_048 : 256
-}

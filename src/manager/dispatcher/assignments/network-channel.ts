@@ -85,10 +85,17 @@ export class NetworkChannel {
    * connections to them fail immediately.
    */
   setTask(taskId: string, task: Task | undefined, node: Node | undefined): void {
+    this.#setEndpoint(taskId, task && toEndpoint(task, this.id, node, this.ingress), isDown(node))
+  }
+
+  removeTask(taskId: string): void {
+    this.#setEndpoint(taskId, undefined, false)
+  }
+
+  #setEndpoint(taskId: string, endpoint: TaskEndpoint | undefined, isNodeDown: boolean): void {
     const before = this.endpoints.get(taskId)
-    const endpoint = task && toEndpoint(task, this.id, node, this.ingress)
-    const after = isDown(node) ? undefined : endpoint
-    const known = this.#setOfDownNode(taskId, isDown(node) ? endpoint : undefined)
+    const after = isNodeDown ? undefined : endpoint
+    const known = this.#setOfDownNode(taskId, isNodeDown ? endpoint : undefined)
     const key = endpointKey(taskId, this.id)
     if (sameEndpoint(before, after)) {
       if (!known) this.#put(key, removedEndpoint(taskId, this.id))

@@ -92,12 +92,12 @@ export class NodeFeed {
       this.#tasks.delete(taskId)
       this.put(taskKey(taskId), removedTask(taskId))
     } else {
-      this.#tasks.set(taskId, { task: after, uses })
       if (before === undefined || concernsAgent(before.task, after))
         this.put(
           taskKey(taskId),
           upsert({ $case: 'task', value: this.#context.view((view) => withDerivedFacts(view, after)) }),
         )
+      this.#tasks.set(taskId, { task: after, uses })
     }
     if (uses !== undefined) this.#count(uses, 1)
     if (before !== undefined) this.#count(before.uses, -1)

@@ -180,9 +180,10 @@ export class LeaderHub implements ProgrammedTracker {
         else this.#sessionOpened(relay, frame.value)
         break
       case 'statuses':
-        this.#writes.addStatuses(frame.value, () =>
-          relay.channel.send({ frame: { $case: 'acknowledgedSequence', value: frame.value.sequence } }),
-        )
+        this.#writes.addStatuses(frame.value, (taskIds) => {
+          if (taskIds.length > 0) relay.channel.send({ frame: { $case: 'unwritten', value: { taskIds } } })
+          relay.channel.send({ frame: { $case: 'acknowledgedSequence', value: frame.value.sequence } })
+        })
         break
       case 'liveness':
         this.#heard(relay, frame.value)

@@ -55,11 +55,11 @@ async function setUp(): Promise<Fixture> {
       Secret.fromPartial({ id: 's1', spec: { annotations: { name: 'key' }, data: Buffer.from('x') } }),
     )
   })
-  const board = new AssignmentBoard(
-    store,
-    () => undefined,
-    (nodeId, digest) => `${nodeId} ${digest}`,
-  )
+  const board = new AssignmentBoard(store, {
+    onDirty: () => undefined,
+    onFault: () => undefined,
+    issueTicket: (nodeId, digest) => `${nodeId} ${digest}`,
+  })
   store.onCommit((commit) => board.apply(commit))
   return {
     store,

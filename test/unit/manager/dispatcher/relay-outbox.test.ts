@@ -21,6 +21,7 @@ test('heartbeats wait for a limited number of statuses, and every status arrives
   const outbox = new RelayOutbox(clock, 20, {
     sessions: () => sessions,
     acknowledged: (sessionId) => void acknowledged.add(sessionId),
+    unwritten: () => assert.fail(),
     superseded: () => assert.fail('superseded'),
     refused: () => assert.fail('refused'),
     programmed: () => ({ storeIndex: 0, sessions: sessions.length }),
@@ -62,6 +63,7 @@ async function startRelay() {
   const outbox = new RelayOutbox(clock, 20, {
     sessions: () => [],
     acknowledged: () => undefined,
+    unwritten: () => assert.fail(),
     superseded: () => assert.fail('superseded'),
     refused: () => assert.fail('refused'),
     programmed: () => ({ storeIndex: 0, sessions: 0 }),
