@@ -15,7 +15,7 @@
  */
 import { chmodSync, mkdtempSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { buildEdited, type SourceEdit } from './edited-source.ts'
+import { buildEdited, importEdited, type SourceEdit } from './edited-source.ts'
 import { INJECTED_ERROR } from './logged-faults.ts'
 
 export interface InjectionPoint {
@@ -75,6 +75,30 @@ export class InjectedErrors<Name extends string> implements Disposable {
   }
 }
 
+/**
+ * Edits the modules that this process imports from now on, for a simulation. Returns a function that makes a point
+ * throw for an object, until its result is disposed.
+ */
+export function importInjected<Name extends string>(
+  points: Readonly<Record<Name, InjectionPoint>>,
+): (name: Name, object: string) => Disposable {
+  const injected = new Map<string, string>()
+  Object.assign(globalThis, { injectedErrors: injected })
+  importEdited(
+    Object.entries<InjectionPoint>(points).map(([name, { file, after, object = 'undefined' }]) => {
+      const chosen = `globalThis.injectedErrors.get(${JSON.stringify(name)})`
+      const condition = `${chosen} !== undefined && [${object}].flat().includes(${chosen})`
+      return { file, find: after, put: `$& if (${condition}) ${toThrow(name)};` }
+    }),
+  )
+  return (name, object) => {
+    injected.set(name, object)
+    return { [Symbol.dispose]: () => void injected.delete(name) }
+  }
+}
+
+const toThrow = (name: string): string => `throw new TypeError(${JSON.stringify(`${INJECTED_ERROR} in ${name}`)})`
+
 function toEdit(name: string, { file, after, object = 'undefined' }: InjectionPoint, switchFile: string): SourceEdit {
   const statement = `;{
     let injectionScope
@@ -86,7 +110,7 @@ function toEdit(name: string, { file, after, object = 'undefined' }: InjectionPo
       [undefined, process.getBuiltinModule('os').hostname()].includes(injectionScope.host) &&
       [undefined, ${object}].flat().includes(injectionScope.object)
     )
-      throw new TypeError(${JSON.stringify(`${INJECTED_ERROR} in ${name}`)})
+      ${toThrow(name)}
   }`
   return { file, find: after, put: `$&\n${statement.replaceAll('$', '$$$$')}\n` }
 }

@@ -21,6 +21,7 @@ import {
 } from '../../src/worker/index.ts'
 import type { ConnectDispatcher, DispatcherLink } from '../../src/worker/agent/connection.ts'
 import { inlineHeartbeats } from '../../src/worker/agent/heartbeats.ts'
+import type { FeatureContext, WorkerFeature } from '../../src/worker/features/contract.ts'
 import { findStopSeconds } from '../../src/worker/executor/container-request.ts'
 import type { AgentDatabase } from '../../src/worker/state/level-database.ts'
 import { FakeExecutor } from '../kit/fake-executor.ts'
@@ -83,6 +84,7 @@ export class SimWorker {
   /** The tasks as they were at their last start. */
   readonly startedTasks = new Map<string, Task>()
   #powerCuts = 0
+  #readAssigned: FeatureContext['assigned'] = () => undefined
   readonly #kept = new Map<string, Uint8Array>()
 
   constructor(around: WorkerContext, nodeId: string) {
@@ -93,6 +95,11 @@ export class SimWorker {
 
   get nodeId(): string {
     return this.place.name
+  }
+
+  /** Undefined until the current process has got a complete set. */
+  get assigned(): ReturnType<FeatureContext['assigned']> {
+    return this.#readAssigned()
   }
 
   async start(): Promise<void> {
@@ -118,11 +125,16 @@ export class SimWorker {
       random: seededRandom(random.below(2 ** 31)),
       logger: silentLogger,
       faults: new Faults({ clock, logger: silentLogger }),
-      features: [taskLogs, socketCounts],
+      features: [taskLogs, socketCounts, (context) => this.#observe(context)],
       executor: () => this.#executor(life, clock),
       describeNode: () => Promise.resolve(this.#description()),
       overrides: { connect, heartbeats: inlineHeartbeats(clock, connect), database: this.#database(life) },
     }
+  }
+
+  #observe({ assigned }: FeatureContext): WorkerFeature {
+    this.#readAssigned = assigned
+    return {}
   }
 
   #description(): NodeDescription {

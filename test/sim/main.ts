@@ -7,6 +7,7 @@
  * volumes that move, and `--part replication` the protocol of replicated volumes. `--part releases` kills the leader at
  * the steps of releases. `--part packing` runs tasks that use memory, and `--part moves` drains nodes and updates
  * services.
+ * `--part corruption` corrupts one stored object, and ignores `--minutes`.
  * The default is all parts.
  * - `--plant NAME` plants a bug (plants.ts, volume-plants.ts, replication-plants.ts, ../kit/old-bugs.ts), and stops at
  * the first seed that finds it.
@@ -46,6 +47,7 @@ const NO_FAULTS = new Set([
   'stops',
   'memoryKills',
   'pressureMoves',
+  'containedFaults',
 ])
 
 const { values } = parseArgs({
@@ -75,6 +77,7 @@ const PARTS: Readonly<Record<string, (seed: number, minutes: number, plant?: Pla
   volumes: (await import('./volume-run.ts')).runVolumesSeed,
   releases: (await import('./release-run.ts')).runReleasesSeed,
   stops: (await import('./stop-run.ts')).runStopsSeed,
+  corruption: (await import('./corruption-run.ts')).runCorruptionSeed,
   moves: (await import('./moves-run.ts')).runMovesSeed,
   packing: (await import('./packing-run.ts')).runPackingSeed,
   replication: (await import('./replication-run.ts')).runReplicationSeed,

@@ -1,0 +1,68 @@
+/** Places in the manager at which tests inject an error for one object. See injected-errors.ts. */
+import type { InjectionPoint } from './injected-errors.ts'
+
+export interface ManagerErrorPoint extends InjectionPoint {
+  /** What `object` gives the id of. The points of tasks give the id of their service. */
+  readonly of: 'service' | 'network' | 'volume'
+  /** See `FaultSite.part`. */
+  readonly part: string
+}
+
+/** Matches a function or method from its name to the brace that opens its body. */
+const bodyOf = (name: string): RegExp => new RegExp(`(?:function |^  (?:async )?)${name}\\([^]*?\\): [^\\n]*\\{$`, 'm')
+
+const at = (
+  file: string,
+  name: string,
+  object: string,
+  part: string,
+  of: ManagerErrorPoint['of'] = 'service',
+): ManagerErrorPoint => ({ file: `src/manager/${file}`, after: bodyOf(name), object, part, of })
+
+const ORCHESTRATOR = 'replicated-orchestrator loop'
+
+export const MANAGER_ERROR_POINTS = {
+  'deciding on a slot': at('orchestrator/slot/index.ts', 'decideSlot', 'input.tasks[0]?.serviceId', ORCHESTRATOR),
+  'creating a task': at('orchestrator/task-factory.ts', 'newTask', 'input.service.id', ORCHESTRATOR),
+  "the orchestrator's listener": at(
+    'orchestrator/service-loop.ts',
+    '#onTask',
+    'task.serviceId',
+    `listener of the ${ORCHESTRATOR}`,
+  ),
+  'draining a task': at('orchestrator/drain.ts', 'decideDrain', 'input.task.serviceId', 'drain loop'),
+  'reaping a task': at('orchestrator/reaper.ts', 'decideTask', 'task.serviceId', 'task-reaper loop'),
+  "the scheduler's listener": at('scheduler/loop.ts', '#setTask', 'task.serviceId', 'listener of the scheduler loop'),
+  'choosing a node': at('scheduler/core.ts', '#assign', 'placement.requirement.serviceId', 'scheduler loop'),
+  'writing an assignment': at('scheduler/loop.ts', 'assigned', 'task.serviceId', 'scheduler loop'),
+  // The task has taken its addresses by then.
+  'allocating a task': at('allocator/tasks.ts', 'allocated', 'task.serviceId', 'allocator loop'),
+  'allocating a service': at('allocator/services.ts', 'allocateService', 'service.id', 'allocator loop'),
+  'checking a status': at('dispatcher/reports.ts', 'bounded', 'task.serviceId', 'checking of statuses'),
+  'writing a status': at('dispatcher/leader/writes.ts', 'mergeStatus', 'task.serviceId', 'writing of statuses'),
+  'assigning a task': at('dispatcher/assignments/node-feed.ts', 'setTask', 'task?.serviceId', 'assignments'),
+  'assigning an endpoint': at('dispatcher/assignments/items.ts', 'toEndpoint', 'task.serviceId', 'assignments'),
+  'assigning a service': at('dispatcher/assignments/items.ts', 'toServiceEndpoint', 'service.id', 'assignments'),
+  'assigning a network': at('dispatcher/assignments/board.ts', '#createChannel', 'networkId', 'assignments', 'network'),
+  'assigning a volume': at('dispatcher/assignments/node-feed.ts', 'setVolume', 'volumeId', 'assignments', 'volume'),
+  'assigning a route': at('http-services.ts', 'hasRevokedHost', 'service.id', 'assignments'),
+  'looking after a volume': at('volumes/loop.ts', '#reconcile', 'id', 'volumes loop', 'volume'),
+} satisfies Record<string, ManagerErrorPoint>
+
+/** Errors that do more than hold back their object. */
+export const SPECIAL_ERROR_POINTS = {
+  'recording addresses': at('allocator/follow.ts', '#setService', 'service.id', 'allocator loop'),
+  'an index': at('store/indexes.ts', 'serviceReferences', 'service.spec?.annotations?.name', 'indexes of the store'),
+  'all routes': at('http-services.ts', 'httpListeners', "'all'", 'assignments of routes'),
+  "the nodes' addresses": at(
+    'dispatcher/assignments/address-channel.ts',
+    'load',
+    "'all'",
+    "assignments of the nodes' addresses",
+  ),
+  "a loop's start": at('stacks/runs/loop.ts', 'protected follow', "'all'", 'runs loop'),
+  "a loop's round": at('stacks/runs/loop.ts', 'protected async round', "'all'", 'runs loop'),
+  'any listener': at('dispatcher/usage.ts', 'apply', "'all'", 'commit listener'),
+  'reviewing a volume': at('replication/groups.ts', 'toGroup', 'volumeIds', 'replication loop', 'volume'),
+  'renewing a lease': at('replication/loop.ts', 'toRenewal', 'volume.id', 'renewal of leases', 'volume'),
+} satisfies Record<string, ManagerErrorPoint>
