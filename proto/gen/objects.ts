@@ -1104,7 +1104,10 @@ export interface Service {
 export interface Service_Unverified {
   /** The version that the release has written. */
   readonly specVersion: number;
-  /** The release was replaced while it updated a working service. So the next one still rolls back if it fails. */
+  /**
+   * The release was replaced while it updated a working service, or a user has rolled the service back. So the next
+   * one still rolls back if it fails.
+   */
   readonly wasInterrupted: boolean;
 }
 

@@ -32,6 +32,7 @@ import { afterChange, afterRollback, hasFinished } from '../task-rules/ended.ts'
 import { staysFinished } from '../task-rules/exit-marks.ts'
 import { withChosenOrder } from '../task-rules/start-first.ts'
 import { createdAtMs } from '../task-rules/task-life.ts'
+import { isBeyondReturn } from '../task-rules/update-status.ts'
 import { effectiveMode, isForcedUpdate, isJobMode, nextSpecVersion, withComposeKeys } from '../service-state.ts'
 import { removeService, writeService, type SpecChange } from '../service-versions.ts'
 import type { ReadView, WriteView } from '../store/contract.ts'
@@ -324,11 +325,17 @@ function withNewSpec(view: ReadView, service: Service, request: ServiceUpdate, n
   const isSame = isSameService(spec, service.spec)
   const keepsPrevious = isSame && needsPreviousSpec(service, request)
   const previous = keepsPrevious ? {} : { previousSpec: service.spec, previousSpecVersion: service.specVersion }
+  const specVersion = nextSpecVersion(service, view.index)
+  // Scaling must not turn a running update into one that stops the old tasks first.
+  const keepsOrder =
+    service.startFirstVersion === service.specVersion &&
+    isSameService({ ...spec, mode: service.spec?.mode }, service.spec)
   return {
     ...service,
     ...previous,
+    ...(keepsOrder && { startFirstVersion: specVersion }),
     spec,
-    specVersion: nextSpecVersion(service, view.index),
+    specVersion,
     updateStatus: request.toVersion === undefined || isSame ? undefined : toRollbackStatus(service, nowMs),
   }
 }
@@ -360,8 +367,12 @@ function rolledBack(view: ReadView, service: Service, nowMs: number): Service {
   }
   // Objects that the old spec refers to may no longer exist, or its ports may be in use.
   acceptSpec(view, { ...previousSpec, task: previousSpec.task }, service.id)
+  const { unverified } = service
+  // The user has chosen the earlier version, so a later update may return to it too.
+  const isChosen = unverified !== undefined && isBeyondReturn(service, service.previousSpecVersion)
   return {
     ...service,
+    ...(isChosen && { unverified: { ...unverified, wasInterrupted: true } }),
     spec: keepSlotVolumes(service.spec, previousSpec),
     specVersion: service.previousSpecVersion,
     previousSpec: service.spec,

@@ -17,7 +17,7 @@ import type { ModeContext } from './service-mode.ts'
 import { nodeTasks, slotTasks } from './slot-tasks.ts'
 import { isReady, type SlotInput } from './slot/index.ts'
 import type { SlotKey } from './update.ts'
-import { isStartFirst, isPaused } from '../task-rules/update-status.ts'
+import { isBeyondReturn, isStartFirst, isPaused } from '../task-rules/update-status.ts'
 import { needsFreshContainer } from '../task-rules/supervision.ts'
 import { isBeingReleased } from '../service-state.ts'
 import { findDeparture, listEarlyLeavers } from '../task-rules/departure.ts'
@@ -54,14 +54,17 @@ export function nodeInput(context: ModeContext, key: SlotKey): SlotInput {
   const node = context.view.get('node', String(key))
   const input = toInput(context, key, nodeTasks(context.view, context.service.id, key), () => node)
   // No update reaches a paused node, so a replica that is started there must not wait for one.
-  const isUpdatePaused = input.isUpdatePaused === true || node?.spec?.availability === NodeAvailability.PAUSE
+  const isNodePaused = node?.spec?.availability === NodeAvailability.PAUSE
+  const withoutUpdates = isNodePaused && { isUpdatePaused: true, isOldCode: () => false }
   const isDueForReboot = (): boolean =>
     node?.eviction !== undefined && !isDrained(node) && listEarlyLeavers(context.view, node.id).length === 0
-  return withRebootStop(context.service, { ...input, isUpdatePaused }, isDueForReboot)
+  return withRebootStop(context.service, { ...input, ...withoutUpdates }, isDueForReboot)
 }
 
 /** A job's tasks are never updated: they run to their end. */
-export const asJob = (input: SlotInput): SlotInput => ({ ...input, startFirst: false, job: true, isDirty: () => false })
+export function asJob(input: SlotInput): SlotInput {
+  return { ...input, startFirst: false, job: true, isDirty: () => false, isOldCode: () => false }
+}
 
 function toInput(
   { view, service, nowMs, make }: ModeContext,
@@ -71,6 +74,7 @@ function toInput(
 ): SlotInput {
   const order = findStopOrder(service, String(key))
   const departureOf = (task: Task) => findDeparture(view, service, task)
+  const isDirty = (task: Task): boolean => isTaskDirty(service, task, nodeOf(task))
   const isMove = tasks.some((task) => shouldRun(task) && !isDead(task) && departureOf(task) !== undefined)
   return {
     tasks,
@@ -80,7 +84,8 @@ function toInput(
     startFirst: order === undefined && (isMove ? startsFirstInMove(view, service) : isStartFirst(service)),
     job: false,
     nodeOf,
-    isDirty: (task) => isTaskDirty(service, task, nodeOf(task)),
+    isDirty,
+    isOldCode: (task) => task.stop !== undefined && isBeyondReturn(service, task.specVersion) && isDirty(task),
     departureOf,
     awaitsNode: (task) => awaitsNode(view, task, nowMs),
     // A release counts the crashes itself, and its services often wait for a migration.

@@ -38,10 +38,22 @@ export function updateConfigOf(service: Service): UpdateConfig {
   // Nobody watches an automatic image update, so a failure rolls it back instead of pausing it.
   const isAutomatic = service.specVersion !== 0 && service.imageUpdate?.specVersion === service.specVersion
   if (isAutomatic) return { ...config, failureAction: FailureAction.ROLLBACK }
-  // A pause or a rollback would start the earlier version after a stop, although the data may have been migrated.
-  const { unverified } = service
-  const hasNoWayBack = unverified?.specVersion === service.specVersion && !unverified.wasInterrupted
-  return hasNoWayBack ? { ...config, failureAction: FailureAction.CONTINUE } : config
+  return hasNoWayBack(service) ? { ...config, failureAction: FailureAction.CONTINUE } : config
+}
+
+/**
+ * Returns true if only a user may bring this version of the spec back. A release has replaced it while it was stopped
+ * or did not work, and may have migrated its data. Later changes of the service do not alter that.
+ */
+export function isBeyondReturn({ unverified }: Service, specVersion: number): boolean {
+  return unverified !== undefined && !unverified.wasInterrupted && specVersion < unverified.specVersion
+}
+
+/** Returns true if a failed update has no version that it could keep or restore. */
+function hasNoWayBack(service: Service): boolean {
+  const { unverified, specVersion, previousSpec, previousSpecVersion } = service
+  if (unverified?.specVersion === specVersion) return !unverified.wasInterrupted
+  return previousSpec !== undefined && isBeyondReturn(service, previousSpecVersion)
 }
 
 export function isStartFirst(service: Service): boolean {

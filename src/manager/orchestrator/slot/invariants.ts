@@ -24,6 +24,7 @@ export function assertInvariants(input: SlotInput, steps: readonly StoreStep[]):
   for (const task of started) {
     assert(shouldRun(task) && !isDead(task) && !stopped.includes(task), '2: a task that was told to stop never starts')
     assert(input.stop === undefined, '3: nothing starts in a stopped slot')
+    assert(input.isOldCode?.(task) !== true, '3: old code does not start after a stop')
   }
   for (const task of [...started, ...created.filter(({ desiredState }) => desiredState > TaskState.READY)])
     assert(mayRunNow(task, input), '4: with stop-first, a task starts only after the others have exited')
@@ -38,7 +39,10 @@ function stops(step: StoreStep, { id }: Task): boolean {
 function mayRunNow(task: Task, input: SlotInput): boolean {
   if (input.startFirst || startsFirst(task, input)) return true
   const isStartable = (other: Task): boolean => other.desiredState !== TaskState.READY || task.stop === undefined
-  return !input.tasks.some((other) => other !== task && isStartable(other) && isInTheWay(other, input))
+  // A stopped task may resume beside a successor that has started first.
+  const mayOverlap = (other: Task): boolean => task.stop !== undefined && startsFirst(other, input)
+  const isRival = (other: Task): boolean => other !== task && isStartable(other) && !mayOverlap(other)
+  return !input.tasks.some((other) => isRival(other) && isInTheWay(other, input))
 }
 
 function mayLoseReadyTask(task: Task, input: SlotInput): boolean {

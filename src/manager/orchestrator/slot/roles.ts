@@ -25,7 +25,7 @@ export interface Roles {
   readonly failed: readonly Task[]
   /** Is on a node that is down or removed, and is not tied to it by its data. */
   readonly lost: readonly Task[]
-  /** Must stop now: its volumes are being replaced or are no longer on its node, or it needs a fresh container. */
+  /** Must stop now: it has lost its volumes, needs a fresh container, or is old code that no update replaces. */
   readonly evicted: readonly Task[]
   /** Has failed during preparation, before its restart delay ended. It is replaced only after the delay. */
   readonly held: readonly Task[]
@@ -63,6 +63,8 @@ function chooseRole(task: Task, input: SlotInput): OwnRole {
   // The replacement of an anchored task could run only on the same node, which may only be cut off.
   if (isLost(node) && standing !== 'anchored') return 'lost'
   if (needsFreshContainer?.(task) === true) return 'evicted'
+  // It would wait for ever, because it may not start, and no update replaces it.
+  if (stop === undefined && input.isUpdatePaused === true && input.isOldCode?.(task) === true) return 'evicted'
   return departureOf(task) === undefined ? 'fit' : 'leaving'
 }
 

@@ -68,7 +68,8 @@ function mayRetire(old: Task, kept: Task, input: SlotInput): boolean {
   // The old task keeps serving, unless it holds the only room on a node that works.
   if (hasProcess(old.status) && isBlockedByNode(kept, input.nodeOf(kept)))
     return !input.fitsElsewhere(kept) && input.fitsElsewhere(kept, old)
-  if (stateOf(kept) >= (startsFirst(kept, input) ? TaskState.RUNNING : TaskState.READY)) return true
+  const mayServeMeanwhile = startsFirst(kept, input) && input.isOldCode?.(old) !== true
+  if (stateOf(kept) >= (mayServeMeanwhile ? TaskState.RUNNING : TaskState.READY)) return true
   // A rollback has returned to an earlier task. The failed one must go, even if that task is not ready.
   if (kept.status?.process !== undefined && newestFirst(old, kept) < 0 && stateOf(old) < TaskState.RUNNING) return true
   // The new server waits for the old one: on a file server, or with start-first if only the node has recognised it.
@@ -129,8 +130,8 @@ function decideResumption(input: SlotInput, old: Task, kept: Task): readonly Sto
   return hasRival ? [] : [toStart(old, input)]
 }
 
-function mayStart(task: Task, { stop, isDirty, isUpdatePaused }: SlotInput): boolean {
-  if (stop !== undefined) return false
+function mayStart(task: Task, { stop, isDirty, isOldCode, isUpdatePaused }: SlotInput): boolean {
+  if (stop !== undefined || isOldCode?.(task) === true) return false
   // The spec has changed during a stop. The old program must not meet migrated data, so the update replaces it first.
   const awaitsUpdate = task.stop !== undefined && isDirty(task) && isUpdatePaused !== true
   return !awaitsUpdate

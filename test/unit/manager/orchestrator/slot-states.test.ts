@@ -28,11 +28,12 @@ const NODES: readonly Node[] = [
 const nodeOf = ({ nodeId }: Task): Node | undefined => NODES.find(({ id }) => id === nodeId)
 
 type Phase = readonly [TaskState, DeepPartial<Task>]
+const STOPPED: Phase = [READY, { desiredState: READY, stop: { id: 'stop' }, supervision: {} }]
 const OLD_PHASES: Readonly<Record<string, Phase>> = {
   starting: [STARTING, {}],
   ready: [RUNNING, {}],
   stopping: [RUNNING, { desiredState: SHUTDOWN }],
-  stopped: [READY, { desiredState: READY, stop: { id: 'stop' }, supervision: {} }],
+  stopped: STOPPED,
   failed: [FAILED, {}],
 }
 const NEW_PHASES: Readonly<Record<string, Phase>> = {
@@ -74,21 +75,29 @@ interface Slot {
   readonly restarts: boolean
   /** The newer task has missed its deadline. */
   readonly isLate: boolean
+  /** The order with which the newer task has begun. The service may have got the other one since. */
+  readonly overlaps: boolean
+  readonly isUpdatePaused: boolean
+  /** A release has replaced the old spec during a stop. */
+  readonly hasOldCode: boolean
 }
 
 function* listSlots(): Generator<Slot> {
   const created = { meta: { createdAtMs: NOW_MS - 10_000, updatedAtMs: NOW_MS }, unreadySinceMs: NOW_MS - 10_000 }
-  for (let bits = 0; bits < 2 ** 5; bits += 1) {
+  for (let bits = 0; bits < 2 ** 8; bits += 1) {
     const isSet = (bit: number): boolean => (bits & (1 << bit)) !== 0
     const flags = { startFirst: isSet(0), hasTurn: isSet(1), isStopped: isSet(2), restarts: isSet(3), isLate: isSet(4) }
+    const afterStop = { overlaps: flags.startFirst !== isSet(5), isUpdatePaused: isSet(6), hasOldCode: isSet(7) }
+    const oldPhases = bits < 2 ** 5 ? OLD_PHASES : { stopped: STOPPED }
     const spec = { restart: { condition: flags.restarts ? RestartCondition.ANY : RestartCondition.NONE, delayNs: 0 } }
-    const predecessor = { taskId: 'old', overlaps: flags.startFirst }
+    const predecessor = { taskId: 'old', overlaps: afterStop.overlaps }
     const successors = listVariants('new', NEW_PHASES, { ...created, spec, predecessor })
-    for (const old of listVariants('old', OLD_PHASES, { spec }))
+    for (const old of listVariants('old', oldPhases, { spec }))
       for (const successor of [undefined, ...successors])
         for (const standing of STANDINGS) {
           const name = `${old.name} with ${standing} volumes; ${successor?.name ?? 'no other task'}`
-          yield { name, tasks: successor ? [old.task, successor.task] : [old.task], standing, ...flags }
+          const tasks = successor ? [old.task, successor.task] : [old.task]
+          yield { name, tasks, standing, ...flags, ...afterStop }
         }
   }
 }
@@ -109,6 +118,8 @@ function toInput(slot: Slot, tasks: readonly Task[]): SlotInput {
     job: false,
     nodeOf,
     isDirty,
+    isUpdatePaused: slot.isUpdatePaused,
+    isOldCode: (each) => slot.hasOldCode && each.stop !== undefined && isDirty(each),
     departureOf: (each) => (isDrained(nodeOf(each)) ? 'drain' : undefined),
     standingOf: ({ id }) => (id === 'old' ? slot.standing : 'free'),
     graceMsOf: () => 10_000,
@@ -182,5 +193,5 @@ test('every small state of a slot satisfies the invariants', () => {
     }
   }
   assert.deepEqual([...violations], [])
-  assert.equal(count, 236_800)
+  assert.equal(count, 568_320)
 })

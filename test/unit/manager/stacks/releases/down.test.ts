@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ControlService } from '../../../../../proto/gen/control.ts'
-import { FailureAction } from '../../../../../proto/gen/objects.ts'
+import { FailureAction, UpdateState, type ServiceSpec } from '../../../../../proto/gen/objects.ts'
 import { StackActionRequest } from '../../../../../proto/gen/stops.ts'
 import { START_STOPPED } from '../../../../../src/shared/releases/choices.ts'
 import { toRequest, toRollback, ReleaseScene, type StackSketch } from '../../../../sim/release-scene.ts'
@@ -110,6 +110,62 @@ test('a failure after a plain stop does not start the earlier code either', asyn
   assert.equal((await scene.deploy(toUp(shop('app:2', { web: CRASHES })))).State, 'failed')
   await scene.run(120_000)
   assert.equal(startsOf(scene, 'app:1').length, oldStarts)
+})
+
+/** The tasks of `app:2` never pass their check, and crash after 20 s. */
+async function beginFailingUpAfterStop(failureAction?: FailureAction): Promise<ReleaseScene> {
+  const scene = await ReleaseScene.start()
+  const web = { replicas: 2, hasCheck: true, port: 80, ...(failureAction && { update: { failureAction } }) }
+  scene.cluster.clock.every(1_000, () => {
+    for (const { image, worker, taskId } of scene.running())
+      if (image === 'app:1') worker.containers.setHealth(taskId, 'healthy')
+  })
+  await scene.deploy({ services: { web } })
+  await scene.ask(ControlService.stopStack, WHOLE_STACK)
+  await scene.run(5_000)
+  await scene.begin(toUp({ services: { web: { ...web, image: 'app:2', exits: 1, runsMs: 20_000 } } }))
+  await scene.run(2_000)
+  return scene
+}
+
+const CHANGES: Readonly<Record<string, (spec: ServiceSpec) => ServiceSpec>> = {
+  scaling: (spec) => ({ ...spec, mode: { mode: { $case: 'replicated', value: { replicas: 3 } } } }),
+  'an update without changes': (spec) => spec,
+  'a forced update': (spec) => ({ ...spec, task: { ...spec.task!, forceUpdate: 1 } }),
+}
+
+for (const [name, change] of Object.entries(CHANGES))
+  for (const [action, failureAction] of Object.entries({ pause: undefined, rollback: FailureAction.ROLLBACK }))
+    test(`${name} during a failing release after a stop starts no earlier code, with the action ${action}`, async () => {
+      const scene = await beginFailingUpAfterStop(failureAction)
+      await scene.update('shop_web', change)
+      await scene.run(120_000)
+      assert.equal(startsOf(scene, 'app:1').length, 2)
+      const stopped = scene.tasks('shop_web').filter(({ stop }) => stop !== undefined)
+      assert.deepEqual(stopped, [], 'a replica waits for an update that is paused')
+    })
+
+test('after a user has rolled such a service back, a failed update returns to that version', async () => {
+  const scene = await beginFailingUpAfterStop(FailureAction.ROLLBACK)
+  const { meta, spec } = scene.service('shop_web')!
+  const rollback = { reference: 'shop_web', version: meta?.version, rollback: true, registryAuthFrom: '' }
+  await scene.ask(ControlService.updateService, rollback)
+  await scene.run(60_000)
+  await scene.update('shop_web', () => spec!)
+  await scene.run(120_000)
+  assert.equal(scene.service('shop_web')?.updateStatus?.state, UpdateState.ROLLBACK_COMPLETED)
+  assert.deepEqual(scene.listRunning(), ['shop_web app:1', 'shop_web app:1'])
+})
+
+test('scaling during a release keeps the order start-first', async () => {
+  const scene = await withShop()
+  await scene.begin(shop('app:2'))
+  const startsOfWeb = () => startsOf(scene, 'app:2').filter(({ service }) => service === 'shop_web')
+  await scene.cluster.clock.runUntil(() => scene.imageOf('shop_web') === 'app:2', 60_000)
+  await scene.update('shop_web', CHANGES['scaling']!)
+  await scene.run(60_000)
+  const replacements = scene.tasks('shop_web').flatMap(({ predecessor }) => predecessor?.overlaps ?? [])
+  assert.deepEqual([startsOfWeb().length, replacements], [3, [true, true]])
 })
 
 test('start and restart refuse a service that a failed release has not reached, until a rollback', async () => {
