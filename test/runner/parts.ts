@@ -15,7 +15,7 @@ const SHARED_DIRECTORY = /^test\/(unit\/(manager\/(stacks\/)?|[^/]+\/))?/
 /** The parts of the simulator that belong to a feature. */
 const SIMULATIONS: Readonly<Record<string, readonly string[]>> = {
   services: ['cluster', 'packing'],
-  stacks: ['releases', 'stops'],
+  stacks: ['releases', 'stops', 'mixed'],
   nodes: ['raft', 'cluster', 'roles', 'moves'],
   volumes: ['volumes', 'replication'],
 }

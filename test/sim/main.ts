@@ -6,8 +6,8 @@
  * `--part roles` runs nodes that change their roles, and ignores `--minutes`. `--part volumes` runs services with
  * volumes that move, and `--part replication` the protocol of replicated volumes. `--part releases` kills the leader at
  * the steps of releases. `--part packing` runs tasks that use memory, and `--part moves` drains nodes and updates
- * services.
- * `--part corruption` corrupts one stored object, and ignores `--minutes`.
+ * services. `--part stops` stops and starts replicas. `--part mixed` mixes releases and stops with the commands of
+ * Docker's client. `--part corruption` corrupts one stored object, and ignores `--minutes`.
  * The default is all parts.
  * - `--plant NAME` plants a bug (plants.ts, volume-plants.ts, replication-plants.ts, ../kit/old-bugs.ts), and stops at
  * the first seed that finds it.
@@ -78,6 +78,7 @@ const PARTS: Readonly<Record<string, (seed: number, minutes: number, plant?: Pla
   releases: (await import('./release-run.ts')).runReleasesSeed,
   stops: (await import('./stop-run.ts')).runStopsSeed,
   corruption: (await import('./corruption-run.ts')).runCorruptionSeed,
+  mixed: (await import('./mixed-run.ts')).runMixedSeed,
   moves: (await import('./moves-run.ts')).runMovesSeed,
   packing: (await import('./packing-run.ts')).runPackingSeed,
   replication: (await import('./replication-run.ts')).runReplicationSeed,
@@ -100,11 +101,17 @@ const totals: Record<string, number> = {}
 let failed = 0
 let ran = 0
 let fewestFaults = Infinity
+/** Says how to repeat the current run. */
+let again = ''
+// A recorded fault ends the process.
+process.on('uncaughtExceptionMonitor', () => process.stdout.write(again))
 
 async function run(seed: number, part: string): Promise<void> {
   const runPart = PARTS[part]
   if (runPart === undefined) throw new Error(`no part is called ${part}: ${Object.keys(PARTS).join(', ')}`)
   begins(seed)
+  const planting = values.plant === undefined ? '' : ` --plant ${values.plant}`
+  again = `run again: node test/sim/main.ts --part ${part} --seed ${seed} --minutes ${minutes}${planting}\n`
   encryptRecords(seed % 4 === 0)
   const { violations, covered, simulatedMs } = await runPart(seed, minutes, plant)
   totals['simulatedMinutes'] = (totals['simulatedMinutes'] ?? 0) + simulatedMs / 60_000
@@ -119,11 +126,7 @@ async function run(seed: number, part: string): Promise<void> {
   }
   failed += 1
   process.stdout.write(violations.map((text) => `seed ${seed}, ${part}: ${text}\n`).join(''))
-  const again = [
-    `--part ${part} --seed ${seed} --minutes ${minutes}`,
-    ...(values.plant === undefined ? [] : [`--plant ${values.plant}`]),
-  ].join(' ')
-  process.stdout.write(`run again: node test/sim/main.ts ${again}\n`)
+  process.stdout.write(again)
 }
 
 /** After an interrupt, finish the current seed and print the summary. */

@@ -239,13 +239,18 @@ export class ReleaseScene {
   /** Starts one manager and the workers. */
   static async start(seed = 1, createWorker?: CreateWorker): Promise<ReleaseScene> {
     const scene = new ReleaseScene(seed, createWorker)
-    await scene.cluster.found()
-    for (const worker of scene.cluster.workers) {
-      await scene.cluster.createNode(worker.nodeId, NodeRole.WORKER)
-      await scene.cluster.drive(worker.start())
-    }
-    await scene.run(2_000)
+    await scene.formWithOneManager()
     return scene
+  }
+
+  async formWithOneManager(): Promise<void> {
+    const { cluster } = this
+    await cluster.found()
+    for (const worker of cluster.workers) {
+      await cluster.createNode(worker.nodeId, NodeRole.WORKER)
+      await cluster.drive(worker.start())
+    }
+    await this.run(2_000)
   }
 
   #runProgram(worker: SimWorker, taskId: string): void {

@@ -1,10 +1,8 @@
 /**
  * One run of a cluster whose services have volumes. It has the faults of the cluster simulation, and a user who drains,
- * moves, cancels, scales, updates and deploys again. Every container writes, and four rules are checked at each start:
+ * moves, cancels, scales, updates and deploys again. Each start must obey the three rules of data-checker.ts, and a
+ * fourth:
  *
- * 1. A slot that has had data never starts on an empty or older volume.
- * 2. Two containers of one slot never run at the same time.
- * 3. Two database servers never run on the same files.
  * 4. A replica that behaves as in Compose keeps its hostname, and its address for as long as its service exists.
  */
 import { ControlService } from '../../proto/gen/control.ts'
@@ -25,6 +23,7 @@ import { ClusterFaults } from './cluster-faults.ts'
 import type { Method } from './cluster-manager.ts'
 import { recoverFrom } from './cluster-recovery.ts'
 import { ClusterScene } from './cluster-scene.ts'
+import { DataChecker } from './data-checker.ts'
 import type { RunResult } from './raft-run.ts'
 import { SERVER_IMAGES, VolumeWorker, type DataObserver, type Writer } from './volume-worker.ts'
 
@@ -50,7 +49,6 @@ const SERVICES: Readonly<Record<string, SimService>> = {
   renamed: { sources: ['rows'], mostReplicas: 1, servers: 0 },
   remote: { sources: ['share'], mostReplicas: 2, servers: 1, isRemote: true },
 }
-const WRITE_PERIOD_MS = 200
 const SETTLING_LIMIT_MS = 240_000
 
 export async function runVolumesSeed(seed: number, minutes: number): Promise<RunResult> {
@@ -65,8 +63,7 @@ export async function runVolumesSeed(seed: number, minutes: number): Promise<Run
 class VolumesRun implements DataObserver {
   readonly checkers = new ClusterCheckers()
   readonly scene: ClusterScene<VolumeWorker>
-  /** The number of the last write, by `service.slot/volume`. */
-  readonly #written = new Map<string, number>()
+  readonly #data: DataChecker
   readonly #lastTask = new Map<string, Task>()
   readonly #lastWorker = new Map<string, VolumeWorker>()
 
@@ -77,6 +74,7 @@ class VolumesRun implements DataObserver {
       undefined,
       (around, nodeId) => new VolumeWorker(around, nodeId, this),
     )
+    this.#data = new DataChecker(this.scene, this.scene.workers)
   }
 
   workerOf(nodeId: string): VolumeWorker | undefined {
@@ -84,26 +82,12 @@ class VolumesRun implements DataObserver {
   }
 
   opened(worker: VolumeWorker, taskId: string, writer: Writer): void {
-    const { slot, volumes } = writer
-    for (const { name, marks } of volumes) {
-      const found = marks.get(slot) ?? 0
-      const written = this.#written.get(`${slot}/${name}`) ?? 0
-      if (found !== written)
-        this.checkers.found(
-          `rule 1: ${slot} starts on ${worker.nodeId}, where ${name} has ${found} of ${written} writes`,
-        )
-    }
-    for (const other of this.scene.workers)
-      for (const [otherId, { slot: otherSlot, database }] of other.writers()) {
-        const overlap = `${slot} starts ${taskId} on ${worker.nodeId} while ${otherId} runs on ${other.nodeId}`
-        if (database !== undefined && database === writer.database) this.checkers.found(`rule 3: ${overlap}`)
-        else if (otherSlot === slot) this.checkers.found(`rule 2: ${overlap}`)
-      }
+    const { slot } = writer
+    this.#data.opened(worker, taskId, writer)
     if (writer.database !== undefined) this.#count('serversStarted')
     if ((this.#lastWorker.get(slot) ?? worker) !== worker) this.#count('tasksMoved')
     this.#lastWorker.set(slot, worker)
     this.#checkIdentity(slot, worker.startedTasks.get(taskId))
-    this.#write(writer)
   }
 
   #checkIdentity(slot: string, task: Task | undefined): void {
@@ -118,14 +102,6 @@ class VolumesRun implements DataObserver {
     if (last.id !== task.id) this.#count('identitiesKept')
   }
 
-  #write({ slot, volumes }: Writer): void {
-    for (const { name, marks } of volumes) {
-      const number = (this.#written.get(`${slot}/${name}`) ?? 0) + 1
-      this.#written.set(`${slot}/${name}`, number)
-      marks.set(slot, number)
-    }
-  }
-
   #count(name: string | undefined): void {
     if (name !== undefined) this.checkers.counts[name] = (this.checkers.counts[name] ?? 0) + 1
   }
@@ -134,9 +110,7 @@ class VolumesRun implements DataObserver {
     const { scene } = this
     scene.skipsIdleTicks = true
     await scene.form()
-    scene.clock.every(WRITE_PERIOD_MS, () => {
-      for (const worker of scene.workers) for (const writer of worker.writers().values()) this.#write(writer)
-    })
+    this.#data.startWriting()
     for (const name of Object.keys(SERVICES))
       if (!(await this.#deploy(name, 1))) throw new Error(`service ${name} was not created`)
     const faults = new ClusterFaults(scene)
