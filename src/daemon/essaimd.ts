@@ -25,6 +25,7 @@ import { createParts } from './parts.ts'
 import { readMachineFacts, type MachineFacts } from './wiring/machine.ts'
 
 export interface Essaimd extends Startable {
+  readonly faults: Faults
   /**
    * Applies the settings that can change while the daemon runs (RELOADABLE). Logs a warning for each other changed
    * setting.
@@ -60,6 +61,7 @@ export function createEssaimd({ configuration, logger, clock = createDaemonClock
   const machine = readMachineFacts(basics)
   const { stages, bus } = createParts(basics, machine)
   return {
+    faults,
     async start() {
       // Check these first: a start that is refused because of its settings must not change anything.
       checkListeners(configuration)

@@ -1,9 +1,11 @@
 /** The `essaimd` program. */
 import { writeSync, rmSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
 import { inspect } from 'node:util'
 import { bestEffortSync, logBestEffortTo } from '../shared/base/best-effort.ts'
 import { explainError, messageOf, failedPrecondition } from '../shared/base/errors.ts'
 import { systemClock } from '../shared/base/clock.ts'
+import { isBug, type Faults } from '../shared/base/faults.ts'
 import { allowSlowHandshakes } from '../shared/base/internet.ts'
 import { libc } from '../shared/base/libc.ts'
 import { createLogger, type Logger } from '../shared/base/logger.ts'
@@ -16,7 +18,8 @@ import { productVersion } from './serve-api/info.ts'
 import { LAST_CHANGES_LIMIT_MS } from '../data/replication/index.ts'
 import { DEPARTURE_LIMIT_MS } from '../ingress/index.ts'
 import { PRODUCT_ROOT } from './paths.ts'
-import { isMachineShuttingDown, notifySystemd } from './process/systemd.ts'
+import { takeCrashNote, writeCrashNote } from './process/crash-note.ts'
+import { feedWatchdog, isMachineShuttingDown, notifySystemd, takeServiceResult } from './process/systemd.ts'
 import { skipDestructorsAtExit } from './process/exit.ts'
 
 /**
@@ -45,13 +48,19 @@ async function main(): Promise<void> {
   logBestEffortTo(logger)
   skipDestructorsAtExit()
   allowSlowHandshakes()
-  process.on('uncaughtException', (error) => exitWithMessage(inspect(error)))
+  const crashFile = join(configuration.execRoot, 'essaimd-crash')
+  process.on('uncaughtException', (error) => {
+    writeCrashNote(crashFile, error)
+    exitWithMessage(inspect(error))
+  })
   for (const warning of configuration.warnings) logger.warn({}, warning)
   applyProxies(configuration.proxies, logger)
   const pidFile = claimPidFile(configuration.pidFile)
   // Remove the pid file at every exit. It stays after SIGKILL, and the next start recognises it as stale.
   process.prependListener('exit', () => bestEffortSync('remove the pid file', () => pidFile.release()))
   const daemon = createEssaimd({ configuration, logger })
+  const crash = takeCrashNote(crashFile) ?? takeServiceResult()
+  if (crash?.isBug) daemon.faults.note({ part: 'essaimd process' }, `it ${crash.text}`)
   let stopping = false
   const stop = async (signal: string): Promise<void> => {
     if (stopping) return
@@ -86,16 +95,21 @@ async function main(): Promise<void> {
     }
   })
   // An error in one call must not crash the daemon, which serves the API, DNS and published ports of all containers.
-  process.on('unhandledRejection', (error) =>
-    logger.error(
-      { error: error instanceof Error ? (error.stack ?? error.message) : String(error) },
-      'an error was not handled: please report it',
-    ),
-  )
+  process.on('unhandledRejection', (error) => reportRejection(daemon.faults, logger, error))
   await daemon.start()
   logger.info({ hosts: configuration.hosts }, 'essaimd is up')
   notifySystemd('READY=1')
+  feedWatchdog(systemClock())
   keepSmallOnceStarted(systemClock())
+}
+
+function reportRejection(faults: Faults, logger: Logger, error: unknown): void {
+  if (isBug(error)) {
+    faults.note({ part: 'background work' }, error)
+    return
+  }
+  const text = error instanceof Error ? (error.stack ?? error.message) : String(error)
+  logger.error({ error: text }, 'an error was not handled: please report it')
 }
 
 /** Sets environment variables: registries, downloads and child processes read the proxies from there. */

@@ -33,7 +33,11 @@ export function createMoveChecks(basics: Basics, engine: Pick<ContainerEngine, '
   let worker: FeatureContext | undefined
   let results: readonly Result[] = []
   let timer: Timer | undefined
-  const loop = new ReconcileLoop(basics, { failed: 'cannot examine the tasks that may move', round })
+  const loop = new ReconcileLoop(basics, {
+    part: 'examination of tasks that may move',
+    failed: 'cannot examine the tasks that may move',
+    round,
+  })
 
   async function round(): Promise<void> {
     const candidates = [...(worker?.assigned()?.tasks.values() ?? [])].filter((task) => task.isMoveCandidate)

@@ -21,6 +21,7 @@ import { createNodePrune } from './disk/prune.ts'
 import { watchShortages } from './disk/shortages.ts'
 import { createEventBus, type EventBus } from './events/event-bus.ts'
 import { createHistoryPart } from './events/history-part.ts'
+import { Features } from './features.ts'
 import { createMoveChecks } from './move-checks.ts'
 import { collectWarnings, loopPart, type Basics, type NodePart, type Stages } from './node-part.ts'
 import { untilSettled } from './node/settling.ts'
@@ -65,7 +66,8 @@ type MemberParts = LocalParts & ReturnType<typeof createMemberParts>
 type AllParts = MemberParts & ReturnType<typeof createFeatures>
 
 export function createParts(basics: Basics, machine: MachineFacts): { stages: Stages; bus: EventBus } {
-  const localParts = createLocalParts(basics, machine, {
+  const features = new Features(basics)
+  const localParts = createLocalParts(basics, features, machine, {
     node: { identity: () => all.swarm.identity(), worker: () => all.agent.worker },
     describe: () => all.agent.describe(),
     keepsForFailover: (imageId) => all.standby.keeps(imageId),
@@ -78,18 +80,19 @@ export function createParts(basics: Basics, machine: MachineFacts): { stages: St
     },
   })
   const member = { ...localParts, ...createMemberParts(basics, localParts, () => all.features) }
-  const all: AllParts = { ...member, ...createFeatures(basics, member) }
-  const api = createApi(basics, { ...all, clusterLogs: all.logs.cluster, upload: all.releaseImages.upload })
+  const ofApi = features.guardTimers('API')
+  const all: AllParts = { ...member, ...createFeatures(features, member) }
+  const api = createApi(ofApi, { ...all, clusterLogs: all.logs.cluster, upload: all.releaseImages.upload })
   return { stages: listStages(basics, all, api), bus: all.bus }
 }
 
 /** Creates the parts that run containers on this machine, even without a swarm. */
-function createLocalParts(basics: Basics, machine: MachineFacts, later: LaterParts) {
+function createLocalParts(basics: Basics, features: Features, machine: MachineFacts, later: LaterParts) {
   const { node, describe } = later
   const { clock, configuration } = basics
   const { dataRoot } = configuration
   const eventLog = new EventLog(basics, join(dataRoot, 'events'))
-  const bus = createEventBus(clock, eventLog)
+  const bus = createEventBus(basics, eventLog)
   const conditions = new NodeConditions({ ...basics, report: (list) => node.worker()?.reportConditions(list) })
   const devices = new DeviceCatalog(configuration.cdiDirectories)
   const plugins = local.createPlugins(basics, {
@@ -125,7 +128,7 @@ function createLocalParts(basics: Basics, machine: MachineFacts, later: LaterPar
   const collection = local.createCollection(basics, { engine, images, volumes, losses, measurePool: later.measurePool })
   const builder = createBuilder({
     dataRoot,
-    clock,
+    clock: features.guardTimers('builder').clock,
     engine,
     images: steps,
     library: images,
@@ -134,8 +137,8 @@ function createLocalParts(basics: Basics, machine: MachineFacts, later: LaterPar
   })
   collection.register('caches', builder.spareCaches)
   const buildkit = local.createBuildkit(basics, { machine, builder })
-  const disk = local.createDiskWatch(basics, { machine, bus, describe })
-  const proxy = cluster.createProxy(basics, { node, engine, plane, images, describe })
+  const disk = local.createDiskWatch(features.guardTimers('disk watch'), { machine, bus, describe })
+  const proxy = cluster.createProxy(features.guardTimers('HTTP proxy'), { node, engine, plane, images, describe })
 
   const events = { eventLog, bus }
   const containers = { devices, plugins, plane, volumes, images, snapshots, attachments, engine }
@@ -175,84 +178,93 @@ function createMemberParts(basics: Basics, parts: LocalParts, features: () => re
 }
 
 /** Creates the features that no other part needs, except the API. A new feature of the node adds one line. */
-function createFeatures(basics: Basics, parts: MemberParts) {
-  const { clock } = basics
-  const { dataRoot } = basics.configuration
-  const { agent, devices, engine, proxy, replicator, volumes } = parts
-  const usage = createUsagePart(basics, parts)
-  const metrics = cluster.createMetrics(basics, { ...parts, ofCluster: () => usage.prometheus() })
-  const historyStore = cluster.createHistoryStore(basics, parts)
-  const logs = createLogPart(basics, parts)
-  const backups = createBackupPart(basics, {
-    ...parts,
-    snapshot: (names) => replicator.snapshot(names),
-    makeRoom: (directory, bytes, purpose) => points.space.makeRoomIn(directory, bytes, purpose),
-  })
-  const restorePoints = createRestorePoints(basics, parts)
-  const { points } = restorePoints
-  const releaseImages = createReleaseImagesPart(basics, parts)
-  const moveChecks = createMoveChecks(basics, engine)
-  const status: NodePart = createStatusPart(basics, {
-    ...parts,
-    historyStore,
-    places: new PlaceWatch({ dataRoot, clock, engine, volumes, replicator }),
-    strains: () => [...usage.samples.saturation.listStrains(), ...engine.listStrains(), ...moveChecks.listStrains()],
-    lostPoints: () => parts.losses.list(),
-    missingPoints: () => points.periodic.listMissing(),
-    warnings: async () => [
-      ...(await collectWarnings(features.filter((part) => part !== status))),
-      ...parts.plane.notices().flatMap(({ code, message }) => (code === 'record-quarantined' ? message : [])),
-    ],
-    networkProblems: () => agent.worker?.networkProblems() ?? [],
-  })
+function createFeatures(features: Features, parts: MemberParts) {
+  const { engine, images, plugins, volumes } = parts
+  // These decide whether a task may start, or get an address.
+  for (const part of [parts.attachments, parts.conditions, parts.probes]) features.addEssential(part)
+  for (const [name, part] of Object.entries({ volumes, engine, images, plugins: plugins.managed.quarantine }))
+    features.add(name, () => ({ warnings: () => part.warnings() }))
+  features.add('events of the cluster', () => parts.clusterEvents)
+  const usage = features.add('usage samples', (basics) => createUsagePart(basics, parts))
+  const ofCluster = () => usage.prometheus()
+  const metrics = features.add('metrics', (basics) => cluster.createMetrics(basics, { ...parts, ofCluster }))
+  const historyStore = cluster.createHistoryStore(features.guardTimers('history store'), parts)
+  features.add('history', (basics) => createHistoryPart(basics, { ...parts, historyStore }))
+  const logs = features.add('log archive', (basics) => createLogPart(basics, parts))
+  const { points, releaseImages } = addDataFeatures(features, parts)
+  features.add('routes for managers', (basics) => cluster.createNodeRoutes(basics, parts))
+  features.add('check of open ports', () => createPortResponder(parts))
+  features.add('check of dependents', ({ clock }) => createDependentsPart({ ...parts, clock }))
+  const moveChecks = features.add('checks of moves', (basics) => createMoveChecks(basics, engine))
+  const status: NodePart = features.add('status', (basics) =>
+    createStatusPart(basics, {
+      ...parts,
+      historyStore,
+      places: new PlaceWatch({ ...parts, dataRoot: basics.configuration.dataRoot, clock: basics.clock }),
+      strains: () => [...usage.samples.saturation.listStrains(), ...engine.listStrains(), ...moveChecks.listStrains()],
+      lostPoints: () => parts.losses.list(),
+      missingPoints: () => points.periodic.listMissing(),
+      warnings: async () => [
+        ...(await collectWarnings(features.list({ except: status }))),
+        ...parts.plane.notices().flatMap(({ code, message }) => (code === 'record-quarantined' ? message : [])),
+      ],
+      networkProblems: () => parts.agent.worker?.networkProblems() ?? [],
+    }),
+  )
+  for (const part of watchShortages(features.guardTimers('disk cleanup'), parts.collection)) features.addEssential(part)
+  features.add('upgrades and reboots', (basics) => createMachinesPart(basics, parts))
+  features.add('task logs', () => ({ workerFeature: taskLogs }))
+  const listMovable = () => moveChecks.list()
+  features.add('usage reports', () => ({ workerFeature: usageReports(parts.proxy, usage.samples, listMovable) }))
+  features.add('pressure relief', () => ({ workerFeature: pressureRelief(engine) }))
+  features.add('links of tasks', () => ({ workerFeature: taskLinks(parts.plane) }))
+  features.add('HTTP routes', () => ({ workerFeature: httpRoutes(parts.proxy) }))
+  addPluginsAndQueries(features, parts)
+  return { features: features.list(), metrics, historyStore, logs, releaseImages, points }
+}
 
-  const features: readonly NodePart[] = [
-    parts.attachments,
-    parts.conditions,
-    parts.probes,
-    { warnings: () => collectWarnings([volumes, engine, parts.images, parts.plugins.managed.quarantine]) },
-    parts.clusterEvents,
-    usage,
-    metrics,
-    createHistoryPart(basics, { ...parts, historyStore }),
-    logs,
-    backups,
-    restorePoints,
-    createPreviewGuard(basics, { ...parts, settlePool: () => replicator.points.settle() }),
-    createNodePrune(parts),
-    createVolumeHistory(basics, { ...parts, points }),
-    releaseImages,
-    cluster.createNodeRoutes(basics, parts),
-    replicationFeature(replicator, parts.standby),
+function addDataFeatures(features: Features, parts: MemberParts) {
+  const { replicator, volumes } = parts
+  features.add('backups', (basics) =>
+    createBackupPart(basics, {
+      ...parts,
+      snapshot: (names) => replicator.snapshot(names),
+      makeRoom: (directory, bytes, purpose) => points.space.makeRoomIn(directory, bytes, purpose),
+    }),
+  )
+  const { points } = features.add('restore points', (basics) => createRestorePoints(basics, parts))
+  const settlePool = () => replicator.points.settle()
+  features.add('guard of previews', (basics) => createPreviewGuard(basics, { ...parts, settlePool }))
+  features.add('pruning of nodes', () => createNodePrune(parts))
+  features.add('history of volumes', (basics) => createVolumeHistory(basics, { ...parts, points }))
+  features.addEssential({ start: () => releaseImages.protect() })
+  const releaseImages = features.add('images of releases', (basics) => createReleaseImagesPart(basics, parts))
+  features.add('replication', () => replicationFeature(replicator, parts.standby))
+  features.add('moves of volumes', (basics) =>
     createVolumeMoves(basics, {
       ...parts,
       makeRoom: (directory, bytes) => points.space.makeRoomIn(directory, bytes, 'move'),
     }),
-    createDataResponder(basics, parts),
-    createDirectoryResponder(basics, parts),
-    createPortResponder(parts),
-    createDependentsPart({ ...parts, clock }),
+  )
+  features.add('check of data', (basics) => createDataResponder(basics, parts))
+  features.add('check of directories', (basics) => createDirectoryResponder(basics, parts))
+  features.add('database upgrades', (basics) =>
     createDatabaseUpgrades(basics, {
       ...parts,
       disk: volumes.cluster,
       makeRoom: (directory, bytes) => points.space.makeRoomIn(directory, bytes),
     }),
-    status,
-    moveChecks,
-    ...watchShortages(basics, parts.collection),
-    createMachinesPart(basics, parts),
-    { workerFeature: taskLogs },
-    { workerFeature: usageReports(proxy, usage.samples, () => moveChecks.list()) },
-    { workerFeature: pressureRelief(engine) },
-    { workerFeature: taskLinks(parts.plane) },
-    { workerFeature: httpRoutes(proxy) },
-    { start: () => devices.watch(clock, parts.describe), stop: () => devices.stop() },
-    { stop: () => parts.globalNetworks.stop() },
-    loopPart(cluster.createTagQueryLoop(basics, parts)),
-    loopPart(cluster.createPageQueryLoop(basics, parts)),
-    loopPart(cluster.createIpamQueryLoop(basics, parts)),
-  ]
-  return { features, metrics, historyStore, logs, releaseImages, points }
+  )
+  return { points, releaseImages }
+}
+
+function addPluginsAndQueries(features: Features, parts: MemberParts): void {
+  const { devices, describe, globalNetworks } = parts
+  features.add('devices', ({ clock }) => ({ start: () => devices.watch(clock, describe), stop: () => devices.stop() }))
+  features.add('global networks', () => ({ stop: () => globalNetworks.stop() }))
+  features.add('tag queries', (basics) => loopPart(cluster.createTagQueryLoop(basics, parts)))
+  features.add('page queries', (basics) => loopPart(cluster.createPageQueryLoop(basics, parts)))
+  features.add('IPAM queries', (basics) => loopPart(cluster.createIpamQueryLoop(basics, parts)))
 }
 
 function listStages(basics: Basics, parts: AllParts, api: NodePart): Stages {

@@ -39,7 +39,7 @@ export function createContext(options: EngineOptions, onExit: (id: string, exitC
   )
   const containerIndex = new ContainerIndex()
   const kernel = readKernelFeatures(cgroups, options.apparmor ?? false)
-  const retries = new RetryList(options)
+  const retries = new RetryList(options, 'container engine')
   const userNamespaces = new UserNamespaces({
     retries,
     dataRoot,
@@ -56,7 +56,7 @@ export function createContext(options: EngineOptions, onExit: (id: string, exitC
     quarantine: new RecordQuarantine(options),
     retries,
     formerDirectories: new FormerDirectories(dataRoot, logger),
-    events: new EventHub(clock),
+    events: new EventHub(options),
     exits: new ExitWatch(join(execRoot, 'exits'), onExit),
     cgroups,
     leaving,

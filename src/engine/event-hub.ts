@@ -1,14 +1,18 @@
 /** Sends this node's events to all listeners, in Docker's format. */
 import type { Clock } from '../shared/base/clock.ts'
+import { faultsOf, type Faults } from '../shared/base/faults.ts'
+import type { Logger } from '../shared/base/logger.ts'
 import { EVENT_STACK, type EngineEvent } from '../shared/api-types/events.ts'
 import type { Container } from './container.ts'
 
 export class EventHub {
   readonly #listeners = new Set<(event: EngineEvent) => void>()
   readonly #clock: Clock
+  readonly #faults: Faults
 
-  constructor(clock: Clock) {
-    this.#clock = clock
+  constructor(components: { readonly clock: Clock; readonly logger: Logger }) {
+    this.#clock = components.clock
+    this.#faults = faultsOf(components)
   }
 
   subscribe(listener: (event: EngineEvent) => void): () => void {
@@ -47,6 +51,6 @@ export class EventHub {
       time: Math.floor(ms / 1000),
       timeNano: Math.round(ms * 1e6),
     }
-    for (const listener of this.#listeners) listener(event)
+    this.#faults.notify('listeners of container events', this.#listeners, event)
   }
 }

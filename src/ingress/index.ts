@@ -128,11 +128,13 @@ export class HttpProxy implements AssignedProxy {
       this.#loop.kick()
     })
     this.#loop = new ReconcileLoop(components, {
+      part: 'configuration of the HTTP proxy',
       failed: 'the HTTP proxy does not have its routes',
       periodMs: CHECK_PERIOD_MS,
       round: () => this.#round(),
     })
     this.#logCleaning = new ReconcileLoop(components, {
+      part: 'deletion of access logs',
       failed: 'old access logs cannot be deleted',
       periodMs: LOG_CLEANING_PERIOD_MS,
       round: () => this.accessLog.deleteOld(readDate(clock)),

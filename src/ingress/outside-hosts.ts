@@ -25,6 +25,7 @@ export class OutsideHosts {
   constructor(components: { readonly clock: Clock; readonly logger: Logger }, onChange: () => void) {
     this.#onChange = onChange
     this.#loop = new ReconcileLoop(components, {
+      part: 'lookup of outside servers',
       failed: 'the servers outside the cluster cannot be looked up',
       periodMs: LOOKUP_PERIOD_MS,
       round: (signal) => this.#lookUp(signal),

@@ -28,8 +28,15 @@ export function watchShortages(
     await collection.cleanUp()
   }
   return [
-    loopPart(new ReconcileLoop(components, { failed, periodMs: 0, round: cleanUp })),
-    loopPart(new ReconcileLoop(components, { failed, periodMs: 0, round: (signal) => watch.check(signal) })),
+    loopPart(new ReconcileLoop(components, { part: 'cleanup of the disk', failed, periodMs: 0, round: cleanUp })),
+    loopPart(
+      new ReconcileLoop(components, {
+        part: 'watch for disk shortages',
+        failed,
+        periodMs: 0,
+        round: (signal) => watch.check(signal),
+      }),
+    ),
   ]
 }
 

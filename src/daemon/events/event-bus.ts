@@ -1,7 +1,7 @@
 /** Combines the events of all parts into one stream, which `GET /events` reads. */
-import type { Clock } from '../../shared/base/clock.ts'
 import { EVENT_STACK, type EngineEvent } from '../../shared/api-types/events.ts'
 import type { EventLog } from '../../monitoring/history/event-log.ts'
+import type { Basics } from '../node-part.ts'
 
 export type EventListener = (event: EngineEvent) => void
 
@@ -25,13 +25,13 @@ export interface EventBus {
   published(): number
 }
 
-export function createEventBus(clock: Clock, log: Pick<EventLog, 'add' | 'read'>): EventBus {
+export function createEventBus({ clock, faults }: Basics, log: Pick<EventLog, 'add' | 'read'>): EventBus {
   const listeners = new Set<EventListener>()
   let published = 0
   const publish = (event: EngineEvent): void => {
     published += 1
     log.add(event)
-    for (const listener of listeners) listener(event)
+    faults.notify('listeners of events', listeners, event)
   }
   return {
     publish,

@@ -79,6 +79,7 @@ export class ManagerHost {
     const { stateDir } = configuration
     this.#secrets = new ManagerSecrets(components, { stateDir, certificatesDir: this.certificatesDir })
     this.#upkeep = new ReconcileLoop(components, {
+      part: 'upkeep of the manager keys',
       failed: "cannot update the manager's keys on disk; retrying",
       round: () => this.#updateSecrets(),
     })

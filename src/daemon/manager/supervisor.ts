@@ -14,6 +14,7 @@ import { bestEffortSync } from '../../shared/base/best-effort.ts'
 import { endsWithin, sleep, sleepUnlessAborted, type Clock } from '../../shared/base/clock.ts'
 import { ignoreFailedRequest, messageOf, unavailable } from '../../shared/base/errors.ts'
 import { watchDirectory } from '../../shared/base/directory-watch.ts'
+import { faultsOf } from '../../shared/base/faults.ts'
 import { whenSettled } from '../../shared/base/lifecycle.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import {
@@ -386,7 +387,7 @@ export class ManagerSupervisor {
     if (state) this.#failure = ''
     if (this.#state === state) return
     this.#state = state
-    for (const listener of this.#listeners) listener(state)
+    faultsOf(this.#components).notify('listeners of the manager state', this.#listeners, state)
     if (state) this.#waiters.notify(state)
   }
 }

@@ -91,10 +91,12 @@ export class ClusterWorker {
     this.#components = components
     this.#dataRoot = options.dataRoot
     this.#loop = new ReconcileLoop(components, {
+      part: 'agent',
       failed: "cannot update the agent to the node's identity; retrying",
       round: (signal) => this.#round(signal),
     })
     this.#description = new ReconcileLoop(components, {
+      part: 'description of the node',
       failed: "cannot send the node's description to the managers",
       periodMs: DESCRIBE_PERIOD_MS,
       round: async () => this.#worker?.descriptionChanged(),

@@ -77,6 +77,7 @@ export class MembershipLoop {
   constructor(components: MembershipLoopComponents) {
     this.#components = components
     this.#loop = new ReconcileLoop(components, {
+      part: 'membership',
       failed: "cannot update the node's role or certificate; retrying",
       round: (signal) => this.#round(signal),
     })

@@ -24,6 +24,7 @@ export class TermLoop {
     this.#swarm = swarm
     const pauseMs = (): number => (this.#term ? options.periodMs : IDLE_MS)
     this.#loop = new ReconcileLoop(parts, {
+      part: options.part,
       failed: options.failed,
       get periodMs() {
         return pauseMs()

@@ -29,6 +29,7 @@ export function globalNetworks(components: GlobalNetworksComponents): ReconcileL
   /** The networks that this node's plugins know, by id. */
   const announced = new Map<string, GlobalNetwork>()
   return new ReconcileLoop(components, {
+    part: 'networks of plugins',
     failed: 'a network plugin has not taken a change of the networks; retrying',
     periodMs: PERIOD_MS,
     round: (signal) => untilAborted(round(components, announced, signal), signal),

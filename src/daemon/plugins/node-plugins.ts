@@ -48,10 +48,12 @@ export class NodePlugins {
     this.authorization = new PluginAuthorization(this.catalog, options.authorizers)
     this.#loops = [
       new ReconcileLoop(options, {
+        part: 'search for plugins',
         failed: 'cannot list socket plugins',
         round: (signal) => untilAborted(this.catalog.scan(), signal).then(() => this.#maybeReport()),
       }),
       new ReconcileLoop(options, {
+        part: 'release of plugin volumes',
         failed: 'a plugin still holds a volume that no container uses',
         round: (signal) => untilAborted(options.volumes().releaseUnused(), signal),
       }),

@@ -18,7 +18,7 @@ export interface Crash {
 /** A process gets these signals from its own instructions, or from V8 when its heap is full. */
 const CRASH_SIGNALS = ['SIGABRT', 'SIGBUS', 'SIGFPE', 'SIGILL', 'SIGSEGV', 'SIGTRAP']
 
-/** The note is one line: its kind, a space, and an error or a signal. essaimd.service writes the kind `watchdog`. */
+/** The note is one line: `bug` or `failure`, a space, and the error. */
 export function writeCrashNote(file: string, error: unknown): void {
   const line = `${hasBugAsCause(error) ? 'bug' : 'failure'} ${formatError(error)}`
   bestEffortSync('note the reason for an exit', () => writeFileSync(file, line, { mode: 0o600 }))
@@ -26,26 +26,19 @@ export function writeCrashNote(file: string, error: unknown): void {
 
 /** Reads the note and removes it. Returns undefined if there is none, or if it cannot be read. */
 export function takeCrashNote(file: string): Crash | undefined {
+  const [kind, error = ''] = takeNote(file)
+  if (kind === 'bug') return { text: `has crashed: ${error}`, isBug: true }
+  return kind === 'failure' ? { text: `has exited: ${error}`, isBug: false } : undefined
+}
+
+/** Returns the first word of a file and the rest, and removes the file. Returns nothing if it cannot be read. */
+export function takeNote(file: string): readonly string[] {
   let line: string | undefined
   bestEffortSync('read the reason for an exit', () => {
     line = readTextIfPresent(file)
     rmSync(file, { force: true })
   })
-  return line === undefined ? undefined : parseNote(line)
-}
-
-function parseNote(line: string): Crash | undefined {
-  const [kind, detail = ''] = line.trim().split(/ (.*)/s)
-  switch (kind) {
-    case 'bug':
-      return { text: `has crashed: ${detail}`, isBug: true }
-    case 'failure':
-      return { text: `has exited: ${detail}`, isBug: false }
-    case 'watchdog':
-      return { text: 'has hung, and systemd has restarted it', isBug: true }
-    default:
-      return undefined
-  }
+  return line?.trim().split(/ (.*)/s) ?? []
 }
 
 /** Returns undefined for a signal that somebody else has sent. */

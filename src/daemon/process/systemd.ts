@@ -2,9 +2,11 @@
  * Reports the daemon's state to systemd, and asks systemd whether the machine is shutting down. A report is one
  * datagram to the socket in NOTIFY_SOCKET. Source: sd_notify(3).
  */
+import type { Clock } from '../../shared/base/clock.ts'
 import { libc } from '../../shared/base/libc.ts'
 import { runProgram } from '../../shared/base/program.ts'
 import { pathExists } from '../../shared/base/read-state.ts'
+import { takeNote, toSignalCrash, type Crash } from './crash-note.ts'
 
 const AF_UNIX = 1
 const SOCK_DGRAM = 2
@@ -26,6 +28,30 @@ export function notifySystemd(state: string): void {
   const data = Buffer.from(state)
   libc.sendto(fd, data, data.length, 0, address, address.length)
   libc.close(fd)
+}
+
+/** With `WatchdogSec=300`, a hang of at least 270 s ends the daemon. */
+const FEEDS_PER_TIMEOUT = 10
+/** `ExecStopPost` of essaimd.service writes `$SERVICE_RESULT $EXIT_STATUS` to it. Source: systemd.exec(5). */
+const RESULT_FILE = '/run/essaimd.result'
+
+/** Returns the unit's `WatchdogSec`, or 0 if no watchdog watches this process. Source: sd_watchdog_enabled(3). */
+function readWatchdogMs(): number {
+  const { WATCHDOG_USEC = '0', WATCHDOG_PID = process.pid } = process.env
+  return Number(WATCHDOG_PID) === process.pid ? Number(WATCHDOG_USEC) / 1_000 : 0
+}
+
+/** Tells systemd periodically that the calling thread still runs its timers. */
+export function feedWatchdog(clock: Clock): void {
+  const timeoutMs = readWatchdogMs()
+  if (timeoutMs > 0) clock.every(timeoutMs / FEEDS_PER_TIMEOUT, () => notifySystemd('WATCHDOG=1'))
+}
+
+/** Returns how the unit's last process has ended, if it hung or crashed too abruptly to leave a note. */
+export function takeServiceResult(): Crash | undefined {
+  const [result, status = ''] = readWatchdogMs() > 0 ? takeNote(RESULT_FILE) : []
+  if (result === 'watchdog') return { text: 'has hung, and systemd has restarted it', isBug: true }
+  return toSignalCrash(`SIG${status}`)
 }
 
 /** Timeout for systemd's response. Without one, the machine counts as not shutting down. */

@@ -32,6 +32,7 @@ export function queryLoop<Query>(
     for await (const query of watch(signal)) respond(query, signal).catch(disconnected)
   }
   return new ReconcileLoop(components, {
+    part: `responses to ${name}`,
     failed: `cannot respond to ${name}`,
     periodMs: RECONNECT_MS,
     async round(signal) {

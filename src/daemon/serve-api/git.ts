@@ -28,6 +28,7 @@ const RECONNECT_MS = 1_000
 
 export function createGitPart(basics: Basics, needs: GitNeeds): NodePart {
   const loop = new TermLoop(basics, needs.parts.swarm, {
+    part: 'following of repositories',
     failed: 'cannot follow repositories',
     periodMs: RECONNECT_MS,
     // The call fails whenever the manager stops, so this is no warning.

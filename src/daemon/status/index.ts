@@ -11,9 +11,11 @@ import type { ControlClient } from '../../api/control-client.ts'
 import { statusRoutes } from '../../api/routes/status.ts'
 import { endsWithin } from '../../shared/base/clock.ts'
 import { ignoreFailedRequest, messageOf, unavailable } from '../../shared/base/errors.ts'
+import type { Fault } from '../../shared/base/faults.ts'
 import { Lazy } from '../../shared/base/lazy.ts'
 import type { HistoryStore } from '../../monitoring/history/index.ts'
 import { ReconcileLoop } from '../../shared/base/reconcile-loop.ts'
+import { toSafeText } from '../../shared/base/safe-text.ts'
 import { CONDITIONS, isDiskFailure, type KnownCondition } from '../../shared/causes/conditions.ts'
 import { toShareMs, type Peers } from '../../shared/peer/index.ts'
 import { formatProblem, listProblemsWithoutManager, withOwnCondition } from '../../shared/problems/index.ts'
@@ -41,12 +43,15 @@ const LEADER_TIMEOUT_MS = 8_000
 /** `docker info` must respond also when the manager does not. */
 const INFO_TIMEOUT_MS = 2_000
 const ROUNDS_PER_DELAY = 4
+/** `docker info` leaves further faults out. */
+const MAX_FAULT_WARNINGS = 10
 
 export function createStatusPart(basics: Basics, needs: StatusNeeds): NodePart {
   const { control, peers, swarm } = needs
   const status = new ClusterStatus(basics, needs)
   let hadTargets = false
   const loop = new ReconcileLoop(basics, {
+    part: 'alerts',
     failed: 'cannot check for alerts',
     periodMs: basics.configuration.alertDelayMs / ROUNDS_PER_DELAY,
     async round(signal) {
@@ -93,10 +98,17 @@ export function createStatusPart(basics: Basics, needs: StatusNeeds): NodePart {
       return [
         ...conditions.map(({ kind, detail }) => `This node ${CONDITIONS[kind].text}: ${detail}`),
         ...own,
+        ...describeFaults(basics.faults.list()),
         ...(list?.problems ?? []).filter(({ id }) => !told.includes(id)).map(formatProblem),
       ]
     },
   }
+}
+
+/** A node outside a swarm has no `essaim status`. */
+function describeFaults(faults: readonly Fault[]): readonly string[] {
+  const texts = new Set(faults.map(({ part, error }) => `A bug in Essaim affects the ${part} on this node: ${error}`))
+  return [...texts].slice(0, MAX_FAULT_WARNINGS).map((text) => toSafeText(text))
 }
 
 class ClusterStatus {

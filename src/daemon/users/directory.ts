@@ -65,6 +65,7 @@ export class UserDirectory {
   constructor(needs: DirectoryNeeds) {
     this.#needs = needs
     this.#watching = new ReconcileLoop(needs, {
+      part: 'directory of users',
       failed: 'cannot follow the users',
       get periodMs() {
         return needs.isManager() ? RETRY_MS : WORKER_PERIOD_MS

@@ -44,7 +44,7 @@ export function createUsers(
   }
   const listening = new ReconcileLoop(
     { clock, logger },
-    { failed: 'cannot serve the API to users', periodMs: ADDRESS_CHECK_MS, round: reconcile },
+    { part: 'port for users', failed: 'cannot serve the API to users', periodMs: ADDRESS_CHECK_MS, round: reconcile },
   )
   const settle = async (): Promise<string> => {
     await directory.confirm()

@@ -63,7 +63,7 @@ export function createBackupPart(basics: Basics, needs: BackupNeeds): NodePart {
   let timer: Timer | undefined
   const loop = new ReconcileLoop(
     { clock, logger },
-    { failed: 'cannot start the backups that are due', periodMs: IDLE_PERIOD_MS, round },
+    { part: 'scheduling of backups', failed: 'cannot start the backups that are due', periodMs: IDLE_PERIOD_MS, round },
   )
   async function round(signal: AbortSignal): Promise<void> {
     timer?.clear()

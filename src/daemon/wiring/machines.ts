@@ -47,7 +47,12 @@ export function createMachinesPart(
   const nodeId = (): string => swarm.identity()?.nodeId ?? ''
   const leaderId = (): string => swarm.status().managerState?.leaderNodeId ?? ''
   const failed = 'cannot continue the upgrade or reboot'
-  const loop = new TermLoop({ clock, logger }, swarm, { failed, periodMs: IDLE_PERIOD_MS, round })
+  const loop = new TermLoop({ clock, logger }, swarm, {
+    part: 'steps of upgrades and reboots',
+    failed,
+    periodMs: IDLE_PERIOD_MS,
+    round,
+  })
   async function round(signal: AbortSignal): Promise<void> {
     // The call fails whenever the manager has no majority, so this is no warning.
     const state = (await control.getCluster({ reference: '' }, signal).catch(ignoreFailedRequest))?.maintenance?.state

@@ -51,10 +51,13 @@ function registerCaches(
   })
 }
 
-export function createReleaseImagesPart(
-  basics: Basics,
-  needs: ReleaseImageNeeds,
-): NodePart & { readonly upload: Upload } {
+interface ReleaseImagesPart extends NodePart {
+  readonly upload: Upload
+  /** Protects the images that the node keeps for releases. Call it before anything may delete images. */
+  protect(): void
+}
+
+export function createReleaseImagesPart(basics: Basics, needs: ReleaseImageNeeds): ReleaseImagesPart {
   const { clock, configuration } = basics
   const { control, peers, swarm, images, plane, collection } = needs
   const { dataRoot } = configuration
@@ -81,13 +84,13 @@ export function createReleaseImagesPart(
   const upload: Upload = async (tree, pack) => (await load()).trees.upload(tree, pack)
   return {
     upload,
+    protect: () => images.protect(readKept(dataRoot)),
     workerFeature: () => ({
       async leave() {
         if (hasFiles() || readKept(dataRoot).length > 0) await (await load()).images.leave()
       },
     }),
     start() {
-      images.protect(readKept(dataRoot))
       watching.start()
       keeping.start()
     },
@@ -133,6 +136,7 @@ function serveCalls(peers: PeerLayer, load: Load): void {
 function createLoops({ clock, logger, control }: ImageComponents, swarm: SwarmNode, load: Load) {
   const createLoop = (periodMs: number, run: (signal: AbortSignal) => Promise<void>): TermLoop =>
     new TermLoop({ clock, logger }, swarm, {
+      part: 'work on the images of releases',
       failed: 'cannot work on the images of releases',
       periodMs,
       // The calls fail whenever the manager stops or has no majority, so this is no warning.

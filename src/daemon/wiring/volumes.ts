@@ -150,6 +150,7 @@ export function createVolumeMoves(
   const purging = new ReconcileLoop(
     { clock, logger },
     {
+      part: 'deletion of moved volumes',
       failed: 'cannot delete the old copies of moved volumes; retrying',
       round: () => expireMovedCopies({ volumes, collection }, readDate(clock).earliestMs),
     },

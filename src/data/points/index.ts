@@ -50,21 +50,25 @@ export class RestorePoints {
     this.periodic = new PeriodicPoints(components, this.store, this.space)
     this.#orders = new PointOrders(components, this.store, this.space)
     this.#describing = new ReconcileLoop(components, {
+      part: 'recording of volume origins',
       failed: 'cannot store the origin of a volume; retrying',
       periodMs: PERIOD_MS,
       round: () => this.#describe(components.assigned()),
     })
     this.#snapshotting = new ReconcileLoop(components, {
+      part: 'snapshots for restore points',
       failed: 'cannot make restore points; retrying',
       periodMs: PERIOD_MS,
       round: (signal) => this.periodic.takeSnapshots(signal),
     })
     this.#copying = new ReconcileLoop(components, {
+      part: 'copies for restore points',
       failed: 'cannot make restore points; retrying',
       periodMs: COPY_CHECK_MS,
       round: (signal) => this.periodic.takeCopies(signal),
     })
     this.#deleting = new ReconcileLoop(components, {
+      part: 'deletion of restore points',
       failed: 'cannot delete old restore points; retrying',
       round: () => this.deleteUnneeded(),
     })

@@ -23,7 +23,11 @@ export class PointOrders {
     this.#store = store
     this.#space = space
     const failed = 'cannot respond to an order for a restore point; retrying'
-    this.#loop = new ReconcileLoop(components, { failed, round: (signal) => this.#round(signal) })
+    this.#loop = new ReconcileLoop(components, {
+      part: 'requests for restore points',
+      failed,
+      round: (signal) => this.#round(signal),
+    })
   }
 
   /** Processes the orders again. Call this when the assigned volumes have changed. */

@@ -57,6 +57,7 @@ export class Leases {
     this.#components = components
     this.#parts = parts
     this.#loop = new ReconcileLoop(components, {
+      part: 'renewal of leases',
       failed: 'cannot renew leases',
       // Disable the loop's own timer. `#tick` schedules the renewals, and a call that hangs does not delay it.
       periodMs: 2 ** 30,

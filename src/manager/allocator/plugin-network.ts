@@ -55,6 +55,7 @@ export class PluginNetwork {
     this.#pools = new PluginPools(components, network)
     this.#hasPools = isAllocated(network)
     this.#loop = new ReconcileLoop(components, {
+      part: 'calls of IPAM plugins',
       failed: 'a call of an IPAM plugin has failed; retrying',
       periodMs: PERIOD_MS,
       round: (signal) => this.#round(signal),

@@ -16,7 +16,7 @@ interface FoundObject extends Pick<CheckedFault, 'owner' | 'serviceIds'> {
   readonly isOnNode: boolean
 }
 
-/** Never throws. The object may be the damaged one that has caused the fault, and is then shown with its id. */
+/** Never throws. The object may be the corrupt one that has caused the fault, and is then shown with its id. */
 export function toCheckedFault(view: ReadView, report: FaultReport, nodeId: string): CheckedFault {
   // eslint-disable-next-line essaim/no-discarded-errors -- the fault itself is still reported
   try {

@@ -84,6 +84,7 @@ export class ManagerHistoryStore implements HistoryStore {
     this.#components = components
     this.#options = options
     this.#saving = new ReconcileLoop(components, {
+      part: 'writing of the history',
       failed: 'the history store cannot be written',
       periodMs: options.periodMs ?? DEFAULT_PERIOD_MS,
       round: () => this.#round(),
@@ -244,7 +245,12 @@ export class ManagerHistoryStore implements HistoryStore {
       }
     }
     const failed = 'the history store cannot be copied'
-    return new ReconcileLoop(this.#components, { failed, periodMs: COMPARISON_PERIODS * periodMs, round })
+    return new ReconcileLoop(this.#components, {
+      part: 'copying of the history',
+      failed,
+      periodMs: COMPARISON_PERIODS * periodMs,
+      round,
+    })
   }
 
   /** Sends another manager the records that it lacks. The first call only asks for its progress. */

@@ -122,6 +122,7 @@ export class Images implements ImageService {
     this.#unpacking = new ReconcileLoop(
       { clock: parts.store.clock, logger: parts.logger },
       {
+        part: 'unpacking of images',
         failed: 'cannot unpack the missing layers of images',
         periodMs: HOUR_MS,
         round: (signal) => parts.store.repair(signal),

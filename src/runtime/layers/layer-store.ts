@@ -109,7 +109,7 @@ export class LayerStore {
     readonly bootId?: string
   }) {
     this.quarantine = new RecordQuarantine(options)
-    this.deletionRetries = new RetryList(options)
+    this.deletionRetries = new RetryList(options, 'deletion of layers')
     this.#clock = options.clock
     this.#root = join(options.dataRoot, 'overlay2')
     this.#logger = options.logger

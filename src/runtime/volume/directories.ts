@@ -113,7 +113,7 @@ export class VolumeDirectories {
     readonly logger: Logger
   }) {
     this.quarantine = new RecordQuarantine({ clock, logger })
-    this.retries = new RetryList({ clock, logger })
+    this.retries = new RetryList({ clock, logger }, 'directories of volumes')
     this.#clock = clock
     this.#root = join(dataRoot, 'volumes')
     this.#logger = logger

@@ -109,6 +109,18 @@ export class Faults {
     }
   }
 
+  /** Calls each listener. A bug in one of them is noted, and affects neither the others nor the caller. */
+  notify<Event>(part: string, listeners: Iterable<(event: Event) => void>, event: Event): void {
+    for (const listener of listeners) {
+      try {
+        listener(event)
+      } catch (error) {
+        if (!isBug(error)) throw error
+        this.note({ part }, error)
+      }
+    }
+  }
+
   /** Returns the current faults, oldest first. */
   list(): readonly Fault[] {
     const nowMs = this.#clock.monotonicMs()

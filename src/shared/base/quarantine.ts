@@ -15,6 +15,10 @@ export interface RecordSubject {
 }
 
 export class RecordQuarantine extends RetryList {
+  constructor(components: ConstructorParameters<typeof RetryList>[0]) {
+    super(components, 'quarantine')
+  }
+
   /** Calls `load`. If that throws, the key is quarantined until a later call succeeds. */
   load(key: string, subject: RecordSubject, load: () => void): void {
     try {
@@ -34,6 +38,7 @@ export class RecordQuarantine extends RetryList {
 export function toQuarantineRetry({ name, path, fix }: RecordSubject, work: Retry['work']): Retry {
   return {
     work,
+    readsRecord: true,
     describe: (reason) => `${name} is quarantined: restore ${path}, or ${fix} (${reason.replace(` ${path}`, '')})`,
   }
 }

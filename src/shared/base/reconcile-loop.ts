@@ -1,9 +1,11 @@
 /**
  * Repeatedly brings a part of the node into its desired state. A round runs after each reported change and every few
- * seconds, so that a lost or early event is corrected later.
+ * seconds, so that a lost or early event is corrected later. A round that fails because of a bug is a fault, until
+ * another one ends without that.
  */
 import type { Clock, Timer } from './clock.ts'
 import { messageOf } from './errors.ts'
+import { faultsOf, isBug, type Faults } from './faults.ts'
 import type { Logger } from './logger.ts'
 
 const DEFAULT_PERIOD_MS = 5_000
@@ -12,6 +14,8 @@ const FIRST_BACKOFF_MS = 1_000
 const LAST_BACKOFF_MS = 30_000
 
 export interface ReconcileLoopOptions {
+  /** See `FaultSite.part`. */
+  readonly part: string
   /** Log message for a failed round, such as "the agent could not be started or ended". */
   readonly failed: string
   /** Pause between rounds without a reported change. Default: 5,000. */
@@ -23,6 +27,7 @@ export interface ReconcileLoopOptions {
 export class ReconcileLoop {
   readonly #clock: Clock
   readonly #logger: Logger
+  readonly #faults: Faults
   readonly #options: ReconcileLoopOptions
   readonly #stopping = new AbortController()
   #running: Promise<void> | undefined
@@ -31,10 +36,13 @@ export class ReconcileLoop {
   #timer: Timer | undefined
   #backoffMs = 0
   #failure = ''
+  /** Loops may share a part, so each one ends only its own fault. */
+  #hasFault = false
 
   constructor(components: { readonly clock: Clock; readonly logger: Logger }, options: ReconcileLoopOptions) {
     this.#clock = components.clock
     this.#logger = components.logger
+    this.#faults = faultsOf(components)
     this.#options = options
   }
 
@@ -66,6 +74,7 @@ export class ReconcileLoop {
     this.#stopping.abort(new Error('essaimd stops'))
     this.#timer?.clear()
     await this.#running
+    this.#endFault()
   }
 
   async #round(): Promise<void> {
@@ -74,11 +83,27 @@ export class ReconcileLoop {
       await this.#options.round(this.#stopping.signal)
       this.#failure = ''
       this.#backoffMs = 0
+      this.#endFault()
     } catch (error) {
       if (this.#stopping.signal.aborted) return
       this.#failure = messageOf(error)
       this.#backoffMs = Math.min(Math.max(this.#backoffMs * 2, FIRST_BACKOFF_MS), LAST_BACKOFF_MS)
-      this.#logger.warn({ error, retryMs: this.#backoffMs }, this.#options.failed)
+      this.#report(error)
     }
+  }
+
+  #report(error: unknown): void {
+    if (isBug(error)) {
+      this.#hasFault = true
+      this.#faults.record({ part: this.#options.part }, error)
+      return
+    }
+    this.#endFault()
+    this.#logger.warn({ error, retryMs: this.#backoffMs }, this.#options.failed)
+  }
+
+  #endFault(): void {
+    if (this.#hasFault) this.#faults.clear({ part: this.#options.part })
+    this.#hasFault = false
   }
 }

@@ -77,7 +77,7 @@ export interface StatusFacts extends ProblemsRequest {
 export interface CheckedFault extends FaultReport {
   readonly nodeId: string
   readonly isFromManagerNode: boolean
-  /** The object, or the service of a task or a route. Undefined if the store does not have it, or it is damaged. */
+  /** The object, or the service of a task or a route. Undefined if the store does not have it, or it is corrupt. */
   readonly owner: Subject | undefined
   /** The problem may have the owner as its subject. False if a worker reports an object that it does not use. */
   readonly mayName: boolean

@@ -67,7 +67,7 @@ export function parseNodeReport(reply: unknown): NodeReport {
 
 function toFault(fault: Readonly<Record<string, unknown>>): FaultReport {
   const { part, objectType, objectId, error, forMs, inManager } = fault
-  // Every user sees these names, and they are parts of a problem's id. So they cannot hold a URL or a command in quotes.
+  // Every user sees these names, so they must not hold a URL or a command in quotes.
   const toName = (value: unknown): string =>
     toText(value)
       .replaceAll(/[^\w' -]/g, '')

@@ -118,6 +118,7 @@ class Follower {
     this.#loop = new ReconcileLoop(
       { clock: parts.clock, logger: parts.logger.child({ stack: source.id }) },
       {
+        part: 'polling of repositories',
         failed: 'cannot follow a repository',
         get periodMs() {
           return pauseMs()

@@ -60,11 +60,13 @@ export class NodeVolumes implements VolumeAccess {
     this.#components = components
     this.#jobs = new VolumeJobs({ ...components, changed: () => this.kick() })
     this.#sizes = new VolumeSizes(components.disk, components.clock)
-    const loop = (failed: string, round: (signal: AbortSignal) => Promise<void>): ReconcileLoop =>
-      new ReconcileLoop(components, { failed, round })
-    this.#disk = loop("cannot update the node's volumes; retrying", () => this.#reconcile())
-    this.#reports = loop("cannot report the node's volumes; retrying", (signal) => this.#report(signal))
-    this.#measures = loop("cannot measure the node's volumes", async (signal) => {
+    const loop = (part: string, failed: string, round: (signal: AbortSignal) => Promise<void>): ReconcileLoop =>
+      new ReconcileLoop(components, { part, failed, round })
+    this.#disk = loop('update of volumes', "cannot update the node's volumes; retrying", () => this.#reconcile())
+    this.#reports = loop('report of volumes', "cannot report the node's volumes; retrying", (signal) =>
+      this.#report(signal),
+    )
+    this.#measures = loop('measuring of volumes', "cannot measure the node's volumes", async (signal) => {
       if (await this.#sizes.measure(signal)) this.#disk.kick()
     })
   }

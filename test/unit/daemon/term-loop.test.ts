@@ -24,7 +24,12 @@ test('a loop has rounds only while its node leads, and the end of a term aborts 
     rounds.push(signal)
     return sleep(clock, 100, signal)
   }
-  const loop = new TermLoop({ clock, logger: silentLogger }, swarm, { failed: '', periodMs: 1_000, round })
+  const loop = new TermLoop({ clock, logger: silentLogger }, swarm, {
+    part: 'loop',
+    failed: '',
+    periodMs: 1_000,
+    round,
+  })
   loop.start()
   await clock.advance(5_000)
   assert.equal(rounds.length, 0)

@@ -18,7 +18,7 @@ function dataRoot(t: TestContext): string {
 
 async function started(root: string, clock = new ManualClock()): Promise<FormerDirectories> {
   const directories = new FormerDirectories(root, createLogger({ level: 'error' }), LIMIT)
-  await directories.start(new RetryList({ clock, logger: silentLogger }))
+  await directories.start(new RetryList({ clock, logger: silentLogger }, 'engine'))
   return directories
 }
 

@@ -227,6 +227,7 @@ export class ManagedPlugins implements EnabledPlugins {
       }
     }
     const loop = new ReconcileLoop(this.#options, {
+      part: 'supervision of plugins',
       failed: `cannot start or stop plugin ${name}`,
       periodMs: CHECK_MS,
       round: (signal) => this.#changes.run(name, () => reconcile(signal)),

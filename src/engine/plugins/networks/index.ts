@@ -100,6 +100,7 @@ class NetworkPlugins {
     this.#catalog = components.catalog
     this.#claims = new Claims(components, directory)
     this.#loop = new ReconcileLoop(components, {
+      part: 'release of plugin addresses',
       failed: 'cannot send pending releases to network plugins; retrying',
       round: async (signal) => {
         for (const claim of this.#claims.all()) if (!signal.aborted) await this.#maybeRelease(claim)

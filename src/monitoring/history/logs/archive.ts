@@ -47,7 +47,11 @@ export class LogArchive {
     this.#limits = { maxBytes: options.maxBytes, maxAgeMs: options.maxAgeMs }
     this.#tidiedMs = components.clock.monotonicMs()
     const failed = 'cannot compress or delete archived logs'
-    this.#loop = new ReconcileLoop(components, { failed, round: (signal) => this.#maybeTidy(signal) })
+    this.#loop = new ReconcileLoop(components, {
+      part: 'cleanup of the log archive',
+      failed,
+      round: (signal) => this.#maybeTidy(signal),
+    })
   }
 
   start(): void {

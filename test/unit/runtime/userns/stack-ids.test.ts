@@ -21,7 +21,7 @@ test('a stack does not get a range in which one id belongs to a user of the mach
   assert.deepEqual(chooseStackIds('shop', [{ first: end, count: 1 }]), usual)
 })
 
-const retries = new RetryList({ clock: new ManualClock(), logger: silentLogger })
+const retries = new RetryList({ clock: new ManualClock(), logger: silentLogger }, 'engine')
 const createNamespaces = (listUsers: () => readonly NamespaceUser[]): UserNamespaces =>
   new UserNamespaces({ dataRoot: '', execRoot: '', maySetLimits: true, sharedIds: undefined, listUsers, retries })
 

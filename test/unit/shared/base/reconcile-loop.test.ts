@@ -1,8 +1,10 @@
 /** When a reconcile loop runs again. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { Faults } from '../../../../src/shared/base/faults.ts'
 import { silentLogger } from '../../../../src/shared/base/logger.ts'
 import { ReconcileLoop } from '../../../../src/shared/base/reconcile-loop.ts'
+import { expectFaults } from '../../../kit/expected-faults.ts'
 import { ManualClock } from '../../../kit/manual-clock.ts'
 
 function loopOf(round: (count: number) => Promise<void>) {
@@ -10,7 +12,7 @@ function loopOf(round: (count: number) => Promise<void>) {
   const rounds = { count: 0 }
   const loop = new ReconcileLoop(
     { clock, logger: silentLogger },
-    { failed: 'failed', round: () => round((rounds.count += 1)) },
+    { part: 'loop', failed: 'failed', round: () => round((rounds.count += 1)) },
   )
   return { clock, rounds, loop }
 }
@@ -48,5 +50,27 @@ test('a reconcile loop backs off after errors, and runs immediately after a chan
   loop.kick()
   await clock.advance(100)
   assert.equal(loop.failure, '')
+  await loop.stop()
+})
+
+test('a bug in a round is a fault until a round ends without it, and other errors are none', async () => {
+  using _ = expectFaults()
+  const manual = new ManualClock()
+  const faults = new Faults({ clock: manual, logger: silentLogger })
+  const components = { clock: Object.assign(manual, { faults }), logger: silentLogger }
+  const errors = [new Error('no space'), new TypeError('broken'), new TypeError('broken')]
+  const round = async (): Promise<void> => {
+    const error = errors.shift()
+    if (error) throw error
+  }
+  const loop = new ReconcileLoop(components, { part: 'loop', failed: 'failed', round })
+  const listAfter = async (delayMs: number): Promise<string[]> => {
+    await manual.advance(delayMs)
+    return faults.list().map(({ part, error }) => `${part}: ${error}`)
+  }
+  loop.kick()
+  assert.deepEqual(await listAfter(0), [])
+  assert.deepEqual(await listAfter(1_000), ['loop: TypeError: broken'])
+  assert.deepEqual(await listAfter(6_000), [])
   await loop.stop()
 })

@@ -204,7 +204,7 @@ test('a fault in the report of a node keeps the alerts about its disk open', asy
 const breaking =
   (kind: 'service' | 'volume' | 'network', id: string, field: string) =>
   (view: ReadView): void =>
-    void Object.defineProperty(view.get(kind, id), field, { get: () => assert.fail('damaged') })
+    void Object.defineProperty(view.get(kind, id), field, { get: () => assert.fail('corrupt') })
 
 test('a service that cannot be checked is a fault, and hides no problem of another service', async () => {
   using _ = expectFaults()
@@ -216,7 +216,7 @@ test('a service that cannot be checked is a fault, and hides no problem of anoth
   })
   assert.deepEqual(problems.map(formatMessage), [
     'Service web runs 0 of 1 task: no suitable node (insufficient memory).',
-    'A bug in Essaim affects service db, in the check of services on m1: AssertionError: damaged.',
+    'A bug in Essaim affects service db, in the check of services on m1: AssertionError: corrupt.',
   ])
   assert.deepEqual(problems[1]?.covers, ['service/db'])
   assert.equal(isPartial, false)
@@ -226,7 +226,7 @@ test('a section that cannot be checked is a fault, and marks the list as partial
   using _ = expectFaults()
   const { problems, isPartial } = await readStatus({ networks: [{}], damage: breaking('network', 'n', 'ipam') })
   assert.deepEqual(problems.map(formatMessage), [
-    'A bug in Essaim affects the check of networks on m1: AssertionError: damaged.',
+    'A bug in Essaim affects the check of networks on m1: AssertionError: corrupt.',
   ])
   assert.equal(isPartial, true)
 })
@@ -236,7 +236,7 @@ for (const [kind, id] of [
   ['volume', 'v'],
   ['network', 'n'],
 ] as const)
-  test(`status names the fault of a ${kind}, and the problem of a bystander, whichever field is damaged`, async () => {
+  test(`status names the fault of a ${kind}, and the problem of a bystander, whichever field is corrupt`, async () => {
     using _ = expectFaults()
     const scene = {
       services: [service('web'), service('db')],
@@ -248,7 +248,7 @@ for (const [kind, id] of [
     const fields = Object.keys({ service: Service, volume: Volume, network: Network }[kind].create())
     for (const field of fields.filter((name) => name !== 'id')) {
       const problems = await findProblems({ ...scene, damage: breaking(kind, id, field) })
-      // The check of the bystander may read the damaged field. Its problem is then covered, so that its alert stays.
+      // The check of the bystander may read the corrupt field. Its problem is then covered, so that its alert stays.
       const ids = problems.flatMap((problem) => [problem.id, ...problem.covers])
       assert.doesNotMatch(problems.map(({ advice }) => advice).join(), /rm web/)
       assert.ok(
