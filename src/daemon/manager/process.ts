@@ -16,7 +16,7 @@ import { LocalManagerService } from '../../../proto/gen/local.ts'
 import { logBestEffortTo } from '../../shared/base/best-effort.ts'
 import { systemClock } from '../../shared/base/clock.ts'
 import { messageOf } from '../../shared/base/errors.ts'
-import { Faults } from '../../shared/base/faults.ts'
+import { Faults, withFaults } from '../../shared/base/faults.ts'
 import { systemRandom } from '../../shared/base/ids.ts'
 import { allowSlowHandshakes } from '../../shared/base/internet.ts'
 import { createLogger, type Logger } from '../../shared/base/logger.ts'
@@ -102,7 +102,7 @@ async function serve(configuration: ManagerConfiguration, logger: Logger, forceN
   const clockFile = path.join(path.dirname(configuration.stateDir), 'manager-clock.json')
   const checked = new CheckedClock({ clock: systemClock(), logger }, clockFile)
   const faults = new Faults({ clock: checked.clock, logger })
-  const clock = { ...checked.clock, faults }
+  const clock = withFaults(checked.clock, faults)
   checked.start()
   const board = new StateBoard()
   board.update({ program: managerProgramDigest() })

@@ -4,7 +4,6 @@
  * Code that the simulator runs must use a `Clock` instead of `Date.now`, `setTimeout` or similar functions. In the pure
  * directories, a lint rule forbids those.
  */
-import type { Faults } from './faults.ts'
 
 /** A timer that was set. It can be cleared twice. */
 export interface Timer {
@@ -31,8 +30,6 @@ export interface Clock {
   monotonicMs(): number
   /** The CPU time that this thread has used, in milliseconds. A simulated clock has none. */
   cpuTimeMs?(): number
-  /** Receives the bugs of the work that this clock drives. Read it with `faultsOf`. */
-  readonly faults?: Faults
   /** Calls `action` once, after at least `delayMs`. */
   after(delayMs: number, action: () => void): Timer
   /** Calls `action` every `periodMs`. Does not make up for late ticks. */

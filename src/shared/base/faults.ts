@@ -154,12 +154,22 @@ export class Faults {
   }
 }
 
+interface ReportingClock extends Clock {
+  readonly faults: Faults
+}
+
+/** Returns a copy of the machine's clock, for which `faultsOf` returns these faults. */
+export function withFaults(clock: Clock, faults: Faults): Clock {
+  const reporting: ReportingClock = { ...clock, faults }
+  return reporting
+}
+
 /**
  * Returns the faults of the process to which the clock belongs. Every part has a clock, so no part needs another
  * argument for them. A thread or a test has a plain clock; its faults are logged and published, but not listed.
  */
 export function faultsOf(components: { readonly clock: Clock; readonly logger: Logger }): Faults {
-  return components.clock.faults ?? new Faults(components)
+  return (components.clock as Partial<ReportingClock>).faults ?? new Faults(components)
 }
 
 const toKey = ({ part, object }: FaultSite): string => `${part}/${object?.type ?? ''}/${object?.id ?? ''}`
