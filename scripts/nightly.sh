@@ -49,7 +49,7 @@ command_of() {
   case $1 in
     sim) echo "failed=0; for each in 'raft $(seeds 10)' 'cluster $(seeds 5)' 'roles $(seeds 100)' 'volumes $(seeds 10)'" \
       "'releases $(seeds 3)' 'replication $(seeds 200)' 'packing $(seeds 10)' 'moves $(seeds 100)'" \
-      "'stops $(seeds 3)' 'mixed $(seeds 10)'; do npm run -s sim -- --part \$each || failed=1; done; [ \$failed = 0 ]" ;;
+      "'stops $(seeds 3)' 'mixed $(seeds 10)' 'corruption $(seeds 50)'; do npm run -s sim -- --part \$each || failed=1; done; [ \$failed = 0 ]" ;;
     fuzz) echo "test/kit/own-machine.sh fuzz-$seed npm run -s fuzz -- --all --seconds $((60 * minutes)) --seed $seed" ;;
     openapi) echo "scripts/fuzz-openapi.sh --seed $seed --max-examples $((20 * minutes))" ;;
     chaos) echo "npm run -s chaos -- --managers 3 --workers 2 --minutes $((2 * minutes)) --seed $seed" ;;

@@ -14,7 +14,7 @@ const ROOT_DIRECTORIES = ['long', 'apps', 'chaos', 'e2e', 'traefik', 'escape', '
 const SHARED_DIRECTORY = /^test\/(unit\/(manager\/(stacks\/)?|[^/]+\/))?/
 /** The parts of the simulator that belong to a feature. */
 const SIMULATIONS: Readonly<Record<string, readonly string[]>> = {
-  services: ['cluster', 'packing'],
+  services: ['cluster', 'packing', 'corruption'],
   stacks: ['releases', 'stops', 'mixed'],
   nodes: ['raft', 'cluster', 'roles', 'moves'],
   volumes: ['volumes', 'replication'],
