@@ -98,7 +98,10 @@ test('a service with errors in three parts keeps its containers through a restar
   await eventually('the end of the faults', async () => (await listBugs()).length === 0, 90_000)
   await settledTasks(m1, 'victim', 3)
   const remaining = await listContainers('victim')
-  assert.deepEqual(containers.filter((id) => !remaining.includes(id)), [])
+  assert.deepEqual(
+    containers.filter((id) => !remaining.includes(id)),
+    [],
+  )
 })
 
 test('a service whose assignments and index fail can be removed, and one like it is refused', async () => {

@@ -9,7 +9,15 @@ import { listDataMounts } from '../../shared/service-spec/data-mounts.ts'
 import { chooseHostname } from '../identity/index.ts'
 import { NO_SAMPLES, takesTasks } from '../placement/index.ts'
 import { RoundLoop, whenAllEnded, type Cleanup } from '../round-loop.ts'
-import type { Change, ChangeFeed, LeaderLoop, ReadView, Store, WriteView } from '../store/index.ts'
+import {
+  MAX_TRANSACTION_CHANGES,
+  type Change,
+  type ChangeFeed,
+  type LeaderLoop,
+  type ReadView,
+  type Store,
+  type WriteView,
+} from '../store/index.ts'
 import type { SampleFeed } from '../usage.ts'
 import { bindingOf, claimVolumes, hasRemoteDatabase, findEarlierDatabase } from '../volumes/index.ts'
 import { SchedulerCore, type Assignment, type Decisions, type Refusal } from './core.ts'
@@ -159,7 +167,7 @@ class SchedulerLoop extends RoundLoop {
     if (nextRetryAtMs < Infinity) this.wakeWithin(nextRetryAtMs - this.#clock.monotonicMs())
     for (const refusal of refusals) this.#refusals.set(refusal.group, refusal)
     try {
-      await whenAllEnded(assignments.map((assignment) => this.#write(assignment, signal)))
+      await this.#writeAll(assignments, signal)
     } finally {
       await this.#explain(signal)
     }
@@ -178,6 +186,19 @@ class SchedulerLoop extends RoundLoop {
       this.#load()
       if (taskIds.length === 0) throw error
       return { assignments: [], refusals: [], more: true }
+    }
+  }
+
+  /** Queues one entry at a time. Thousands of waiting transactions would burden the garbage collector. */
+  async #writeAll(assignments: readonly Assignment[], signal: AbortSignal): Promise<void> {
+    let at = 0
+    try {
+      while (at < assignments.length) {
+        const queued = assignments.slice(at, (at += MAX_TRANSACTION_CHANGES))
+        await whenAllEnded(queued.map((assignment) => this.#write(assignment, signal)))
+      }
+    } finally {
+      for (const { taskId } of assignments.slice(at)) this.#reject(taskId)
     }
   }
 

@@ -81,6 +81,12 @@ export class Overlay implements WriteView {
 
   /** Returns the objects that the current transaction has changed, each once. */
   touched(): readonly Pending[] {
+    const [only] = this.#undo
+    // Most transactions change one object, and need no set.
+    if (only !== undefined && this.#undo.length === 1) {
+      const pending = this.#pending[only.kind].get(only.id)
+      return pending === undefined ? [] : [pending]
+    }
     const touched = new Set<Pending>()
     for (const { kind, id } of this.#undo) {
       const pending = this.#pending[kind].get(id)
