@@ -7,6 +7,7 @@
  * must then converge twice: after a start, and after another release.
  */
 import { NodeAvailability, TaskState, type Service, type Task } from '../../proto/gen/objects.ts'
+import { belongsOn } from '../../src/manager/placement/index.ts'
 import { effectiveMode } from '../../src/manager/service-state.ts'
 import { isPaused, isUpdating } from '../../src/manager/task-rules/update-status.ts'
 import { nameOf } from '../../src/shared/access/index.ts'
@@ -112,6 +113,7 @@ class MixedRun implements DataObserver {
     cluster.skipsIdleTicks = true
     await (hasFaults ? cluster.form() : this.scene.formWithOneManager())
     this.#data.startWriting()
+    for (const worker of this.#workers) worker.prepareMs = cluster.pick([20, 20, 4_000]) ?? 0
     await this.scene.end(await this.user.deploy())
     const faults = new ClusterFaults(cluster)
     const endMs = cluster.clock.monotonicMs() + durationMs
@@ -119,6 +121,7 @@ class MixedRun implements DataObserver {
       for (const command of this.user.chooseBurst()) {
         if (await this.user.act(command)) this.#count(command)
         if (hasFaults && cluster.random.below(3) === 0) this.#noteFault(await faults.next())
+        else if (cluster.random.below(10) === 0) this.#noteFault(this.#killLeader())
         await this.#pause(SHORT_PAUSES_MS)
         if (cluster.leader() === undefined) await this.#endFaults()
       }
@@ -131,6 +134,13 @@ class MixedRun implements DataObserver {
   #noteFault(name: string | undefined): void {
     if (name !== undefined) this.user.note(`  fault: ${name}`)
     this.#count(name)
+  }
+
+  /** Its successor has to find out from the store how far each update has got. */
+  #killLeader(): string | undefined {
+    const leader = this.scene.cluster.leader()
+    leader?.crash(false)
+    return leader && 'leaderKilled'
   }
 
   #pause(limitsMs: readonly number[]): Promise<void> {
@@ -177,7 +187,9 @@ class MixedRun implements DataObserver {
   #whyUnsettled(service: Service): string | undefined {
     if (service.jobStatus !== undefined) return undefined
     const mode = effectiveMode(service)
-    const desired = mode?.$case === 'replicated' ? mode.value.replicas : this.#workers.length
+    const nodes = this.#workers.flatMap(({ nodeId }) => this.scene.view.get('node', nodeId) ?? [])
+    const suitable = nodes.filter((node) => belongsOn(service.spec?.task, node))
+    const desired = mode?.$case === 'replicated' ? mode.value.replicas : suitable.length
     const tasks = this.scene.tasks(nameOf(service))
     const containers = this.#workers
       .flatMap((worker) => worker.running().flatMap((id) => worker.startedTasks.get(id) ?? []))

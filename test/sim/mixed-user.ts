@@ -1,6 +1,7 @@
 /** A user who changes one stack with `essaim compose` and with Docker's client, and waits for nothing but stops. */
 import { ControlService } from '../../proto/gen/control.ts'
-import { FailureAction, NodeAvailability, ServiceSpec, UpdateOrder, type Service } from '../../proto/gen/objects.ts'
+import { FailureAction, NodeAvailability, Placement, ServiceSpec } from '../../proto/gen/objects.ts'
+import { UpdateConfig, UpdateOrder, type Service } from '../../proto/gen/objects.ts'
 import type { ReleaseReply, ReleaseRequest } from '../../proto/gen/releases.ts'
 import { StackActionRequest } from '../../proto/gen/stops.ts'
 import { containerOf } from '../../src/manager/service-state.ts'
@@ -44,6 +45,9 @@ const OPENINGS: readonly (readonly Command[])[] = [
   ['stopped', 'deployed'],
   ['stopped', 'updated', 'started'],
 ]
+
+/** Without an option, `service update` sends the same spec again. */
+const UPDATE_OPTIONS = ['--image', '--image', '--args', '--force', '--update-order', '--constraint', ''] as const
 
 /** The most replicas to which the user scales each service. */
 const MOST_REPLICAS: Readonly<Record<string, number>> = { shop_db: 1, shop_files: 3, shop_web: 4, shop_worker: 3 }
@@ -267,7 +271,7 @@ export class MixedUser {
 
   async #update(service: Service): Promise<void> {
     const name = nameOf(service)
-    const option = this.#pick(['--image', '--image', '--args', '--force', '--detach'] as const)
+    const option = this.#pick(UPDATE_OPTIONS)
     const version = (this.#version += 1)
     const behaviour = this.#pick(this.#usualBehaviours)
     this.behaviours.set(`${name}:${version}`, behaviour)
@@ -281,7 +285,12 @@ export class MixedUser {
         ...(option === '--args' && { args: [String(version)] }),
       }
       const forceUpdate = task.forceUpdate + (option === '--force' ? 1 : 0)
-      return { ...spec, task: { ...task, forceUpdate, runtime: { $case: 'container', value } } }
+      const constraints = [`node.id!=${this.#pick(this.#scene.cluster.workers).nodeId}`]
+      const placement = option === '--constraint' ? Placement.create({ constraints }) : task.placement
+      // The tasks of one slot may share its volume only if the user asks for that.
+      const order = value.mounts.length > 0 || this.#oneIn(2) ? UpdateOrder.STOP_FIRST : UpdateOrder.START_FIRST
+      const update = option === '--update-order' ? UpdateConfig.create({ parallelism: 1, order }) : spec.update
+      return { ...spec, update, task: { ...task, forceUpdate, placement, runtime: { $case: 'container', value } } }
     })
   }
 

@@ -6,7 +6,7 @@
  *
  * The tag of each image is a number, and a newer image has a higher one.
  */
-import { NodeAvailability, type Service, type Task, type TaskSpec } from '../../proto/gen/objects.ts'
+import type { Service, Task, TaskSpec } from '../../proto/gen/objects.ts'
 import type { ReleaseScene } from './release-scene.ts'
 
 export const versionOf = (spec: TaskSpec | undefined): number =>
@@ -68,16 +68,13 @@ export class StopChecker {
   }
 
   checkMayRun(task: Task): void {
-    const { view, checkers } = this.#scene
+    const { checkers } = this.#scene
     if (this.#exempt.has(task.id)) return
     const what = `${task.nodeId} runs ${task.annotations?.name ?? ''}`
     if (this.#stopped.has(task.serviceId)) checkers.found(`${what}, although it was stopped`)
     const version = versionOf(task.spec)
     const oldest = this.#oldestCode.get(task.serviceId)?.version ?? 0
-    if (version >= oldest) return
-    // No update reaches the replica of a global service on a paused node.
-    if (task.slot === 0 && view.get('node', task.nodeId)?.spec?.availability === NodeAvailability.PAUSE)
-      this.#exempt.add(task.id)
-    else checkers.found(`${what} with version ${version}, although version ${oldest} was deployed after a stop`)
+    if (version < oldest)
+      checkers.found(`${what} with version ${version}, although version ${oldest} was deployed after a stop`)
   }
 }

@@ -47,6 +47,9 @@ function decideNode(context: ModeContext, key: SlotKey): KeyDecision {
   // An update must not wait for this node. It gets its task when it works again.
   const blocked = input.tasks.find((task) => shouldRun(task) && isBlockedByNode(task, input.nodeOf(task)))
   if (blocked !== undefined) return { ...EMPTY, steps: [{ type: 'displace', taskId: blocked.id }] }
+  // The release does not wait for such a node either, so nothing would keep its old code from starting later.
+  const oldCode = fate === 'keeps' ? input.tasks.filter((task) => shouldRun(task) && input.isOldCode?.(task)) : []
+  if (oldCode.length > 0) return { ...EMPTY, steps: leaveNode(oldCode, 'excludes', nowMs) }
   const decision = decideSlot(input)
   if (fate === 'keeps') return { ...decision, outdated: false }
   if (decision.occupied && !wasStoppedByUs(input.tasks)) return decision

@@ -17,6 +17,7 @@ import type { ModeContext } from './service-mode.ts'
 import { nodeTasks, slotTasks } from './slot-tasks.ts'
 import { isReady, type SlotInput } from './slot/index.ts'
 import type { SlotKey } from './update.ts'
+import { isSameTask } from '../task-rules/same-spec.ts'
 import { isBeyondReturn, isStartFirst, isPaused } from '../task-rules/update-status.ts'
 import { needsFreshContainer } from '../task-rules/supervision.ts'
 import { isBeingReleased } from '../service-state.ts'
@@ -54,11 +55,10 @@ export function nodeInput(context: ModeContext, key: SlotKey): SlotInput {
   const node = context.view.get('node', String(key))
   const input = toInput(context, key, nodeTasks(context.view, context.service.id, key), () => node)
   // No update reaches a paused node, so a replica that is started there must not wait for one.
-  const isNodePaused = node?.spec?.availability === NodeAvailability.PAUSE
-  const withoutUpdates = isNodePaused && { isUpdatePaused: true, isOldCode: () => false }
+  const isUpdatePaused = input.isUpdatePaused === true || node?.spec?.availability === NodeAvailability.PAUSE
   const isDueForReboot = (): boolean =>
     node?.eviction !== undefined && !isDrained(node) && listEarlyLeavers(context.view, node.id).length === 0
-  return withRebootStop(context.service, { ...input, ...withoutUpdates }, isDueForReboot)
+  return withRebootStop(context.service, { ...input, isUpdatePaused }, isDueForReboot)
 }
 
 /** A job's tasks are never updated: they run to their end. */
@@ -85,7 +85,7 @@ function toInput(
     job: false,
     nodeOf,
     isDirty,
-    isOldCode: (task) => task.stop !== undefined && isBeyondReturn(service, task.specVersion) && isDirty(task),
+    isOldCode: (task) => isOldCode(service, task) && isDirty(task),
     departureOf,
     awaitsNode: (task) => awaitsNode(view, task, nowMs),
     // A release counts the crashes itself, and its services often wait for a migration.
@@ -97,6 +97,13 @@ function toInput(
     expectsRoom: (task, without) => expectsRoom(view, task, without),
     make: (...start) => make(key, ...start),
   }
+}
+
+/** A release that only asks for new containers, as after `compose down`, leaves the code as it is. */
+function isOldCode(service: Service, { stop, spec, specVersion }: Task): boolean {
+  if (stop === undefined || !isBeyondReturn(service, specVersion)) return false
+  const current = service.spec?.task
+  return !isSameTask(current, spec && { ...spec, forceUpdate: current?.forceUpdate ?? 0 })
 }
 
 function fitsElsewhere(view: ReadView, task: Task, without: Task | undefined): boolean {

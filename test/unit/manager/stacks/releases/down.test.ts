@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ControlService } from '../../../../../proto/gen/control.ts'
-import { FailureAction, UpdateState, type ServiceSpec } from '../../../../../proto/gen/objects.ts'
+import { FailureAction, NodeAvailability, UpdateState, type ServiceSpec } from '../../../../../proto/gen/objects.ts'
 import { StackActionRequest } from '../../../../../proto/gen/stops.ts'
 import { START_STOPPED } from '../../../../../src/shared/releases/choices.ts'
 import { toRequest, toRollback, ReleaseScene, type StackSketch } from '../../../../sim/release-scene.ts'
@@ -167,6 +167,23 @@ test('scaling during a release keeps the order start-first', async () => {
   const replacements = scene.tasks('shop_web').flatMap(({ predecessor }) => predecessor?.overlaps ?? [])
   assert.deepEqual([startsOfWeb().length, replacements], [3, [true, true]])
 })
+
+for (const [image, startsWhilePaused] of [
+  ['app:1', true],
+  ['app:2', false],
+] as const)
+  test(`after down, a paused node runs no other code of a global service than ${image}, which is deployed`, async () => {
+    const scene = await ReleaseScene.start()
+    await scene.deploy({ services: { agent: { replicas: 'global' } } })
+    await down(scene)
+    await scene.cluster.respecify('w1', { availability: NodeAvailability.PAUSE })
+    const { State } = await scene.deploy(toUp({ services: { agent: { replicas: 'global', image } } }))
+    const replicas = (count: number) => Array.from({ length: count }, () => `shop_agent ${image}`)
+    assert.deepEqual([State, scene.listRunning()], ['complete', replicas(startsWhilePaused ? 3 : 2)])
+    await scene.cluster.respecify('w1', { availability: NodeAvailability.ACTIVE })
+    await scene.run(30_000)
+    assert.deepEqual(scene.listRunning(), replicas(3))
+  })
 
 test('start and restart refuse a service that a failed release has not reached, until a rollback', async () => {
   const scene = await withShop()
