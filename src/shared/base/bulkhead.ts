@@ -8,6 +8,7 @@
  * - call `clear` when the part stops
  */
 import type { Clock, Timer } from './clock.ts'
+import { isSystemError } from './errors.ts'
 import type { FaultObject, Faults } from './faults.ts'
 
 /** The backoff doubles from the first value to the second. */
@@ -24,6 +25,15 @@ export interface BulkheadOptions {
   readonly part: string
   /** Repeats the work on a failed object, or requests that. Until the object is forgotten, it is called repeatedly. */
   retry(object: FaultObject): void
+}
+
+/** One pass over all objects of a part. */
+export interface Pass {
+  /** As `Bulkhead.attempt`, but returns the result, or undefined after an error. @throws a failed system call */
+  attempt<T>(object: FaultObject, work: () => T): T | undefined
+  fail(object: FaultObject, error: unknown): void
+  /** Ends the faults of the objects that have not failed in this pass, including the removed ones. */
+  end(): void
 }
 
 interface Failed {
@@ -59,6 +69,30 @@ export class Bulkhead {
     }
     this.forget(object.id)
     return true
+  }
+
+  /** For a part that works on all its objects each time, perhaps in several steps. */
+  beginPass(): Pass {
+    const failedIds = new Set<string>()
+    const fail = (object: FaultObject, error: unknown): void => {
+      failedIds.add(object.id)
+      this.fail(object, error)
+    }
+    return {
+      fail,
+      attempt(object, work) {
+        try {
+          return work()
+        } catch (error) {
+          if (isSystemError(error)) throw error
+          fail(object, error)
+          return undefined
+        }
+      },
+      end: () => {
+        for (const id of this.#failed.keys()) if (!failedIds.has(id)) this.forget(id)
+      },
+    }
   }
 
   /** Records that the work on the object has failed because of a bug, and schedules its retry. */

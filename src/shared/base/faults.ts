@@ -7,7 +7,7 @@
 import { AssertionError } from 'node:assert'
 import { channel } from 'node:diagnostics_channel'
 import type { Clock } from './clock.ts'
-import { isSystemError, messageOf } from './errors.ts'
+import { EssaimError, isSystemError, messageOf } from './errors.ts'
 import type { Logger } from './logger.ts'
 
 /** The object whose work has failed. `essaim status` looks up its name. */
@@ -54,6 +54,15 @@ export function isBug(error: unknown): boolean {
   const isOfLanguage = error instanceof TypeError || error instanceof RangeError || error instanceof ReferenceError
   // `fetch` reports a failed connection as a TypeError with a cause.
   return isOfLanguage && error.cause === undefined && !isSystemError(error)
+}
+
+/**
+ * Returns the error if it is a bug, or the bug that has caused it. A refusal is no bug, whatever its cause: many
+ * parsers reject their input with a TypeError.
+ */
+export function findBug(error: unknown): Error | undefined {
+  if (!(error instanceof Error) || (error instanceof EssaimError && error.class !== 'internal')) return undefined
+  return isBug(error) ? error : findBug(error.cause)
 }
 
 interface Entry {
