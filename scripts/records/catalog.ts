@@ -40,6 +40,7 @@ export const RECORDS: Readonly<Record<string, string>> = {
   'cluster-network': 'overlay/contract.ts ClusterNetworkState',
   'flows-to-end': 'overlay/model/steps.ts FlowsToEnd',
   'memory-2': 'engine/memory/saved-state.ts SavedState',
+  'network-parts': 'overlay/plan/guard.ts KeptParts',
   process: 'shared/base/process-identity.ts ProcessIdentity',
   sandbox: 'overlay/plan/model.ts SandboxRecord',
   'tunnel-keys': 'overlay/plan/model.ts TunnelKeys',

@@ -1,9 +1,13 @@
 /** Programs the cluster's state into the kernel. Changes within 50 ms are merged. */
 import type { Clock, Timer } from '../shared/base/clock.ts'
-import { EssaimError, messageOf } from '../shared/base/errors.ts'
+import { EssaimError, hasCode, messageOf } from '../shared/base/errors.ts'
+import { findBug, type Faults } from '../shared/base/faults.ts'
 import type { Logger } from '../shared/base/logger.ts'
 import type { ContainerFailures } from './container-programmer.ts'
 import type { ClusterNetworkState, HostPortBinding } from './contract.ts'
+import type { NameTable } from './dns/names.ts'
+import { NetworkFaults } from './network-faults.ts'
+import { guardOf, toFaultObject } from './plan/guard.ts'
 import type { Kernel } from './linux/kernel.ts'
 import type { ObservedLink } from './model/links.ts'
 import { WIREGUARD_LINK } from './model/names.ts'
@@ -43,6 +47,7 @@ export interface ClusterProgrammerOptions {
   readonly ports: PortHolder
   readonly clock: Clock
   readonly logger: Logger
+  readonly faults: Faults
   /** Runs a task in the plane's queue, without other tasks at the same time. */
   readonly inQueue: <T>(task: () => Promise<T>) => Promise<T>
 }
@@ -51,6 +56,7 @@ export class ClusterProgrammer {
   readonly #o: ClusterProgrammerOptions
   readonly #listeners: ((sequence: number) => void)[] = []
   readonly #staleFlows: StaleFlows
+  readonly #faults: NetworkFaults
   /** Number of attempts for each container whose namespace could not be programmed. */
   #tries: ReadonlyMap<string, number> = new Map()
   #timer: Timer | undefined
@@ -67,6 +73,11 @@ export class ClusterProgrammer {
   constructor(options: ClusterProgrammerOptions) {
     this.#o = options
     this.#staleFlows = new StaleFlows(options)
+    this.#faults = new NetworkFaults({
+      ...options,
+      follow: (cluster) => this.#follow(cluster),
+      retry: () => this.schedule(0),
+    })
   }
 
   onProgrammed(listener: (sequence: number) => void): void {
@@ -76,7 +87,30 @@ export class ClusterProgrammer {
   /**
    * Sets the cluster's state. New sandboxes and most DNS names use it immediately, the kernel within the merge time.
    */
-  apply(desired: ClusterNetworkState | undefined): void {
+  apply(desired: ClusterNetworkState | undefined, omittedIds: readonly string[] = []): void {
+    this.#faults.apply(desired, omittedIds)
+    const pausedMs = Math.max(0, this.#o.clock.monotonicMs() - this.#idleSinceMs)
+    this.schedule(Math.max(0, MERGE_MS - pausedMs))
+  }
+
+  /** See `NetworkPlane.hasFailed`. */
+  hasFailed(id: string): boolean {
+    return this.#faults.hasFailed(id)
+  }
+
+  /** Returns the names for DNS. If they cannot be built, the last ones stay until the cause is found. */
+  names(): NameTable {
+    const { state } = this.#o
+    try {
+      return state.names()
+    } catch (error) {
+      this.schedule(MERGE_MS)
+      if (state.lastNames === undefined) throw error
+      return state.lastNames
+    }
+  }
+
+  #follow(desired: ClusterNetworkState | undefined): void {
     const { state, clock } = this.#o
     const before = state.cluster
     const next = shareUnchanged(before, desired)
@@ -86,8 +120,6 @@ export class ClusterProgrammer {
     this.#staleFlows.add({ dead, ...findMoves(before, earlier, later) }, { before, after: next, earlier, later })
     state.noteNewVips(next)
     state.setCluster(next)
-    const pausedMs = Math.max(0, clock.monotonicMs() - this.#idleSinceMs)
-    this.schedule(Math.max(0, MERGE_MS - pausedMs))
   }
 
   /** Loads the last state of an earlier process, and the flows that it had not ended yet. */
@@ -95,6 +127,7 @@ export class ClusterProgrammer {
     const { state } = this.#o
     const cluster = state.store.loadCluster()
     state.setCluster(cluster)
+    this.#faults.resume(cluster)
     const flows = state.store.loadFlowsToEnd()
     if (flows !== undefined) this.#staleFlows.resume(flows, cluster)
   }
@@ -116,11 +149,20 @@ export class ClusterProgrammer {
           if (!this.#closed) await this.programNow()
         })
         .finally(() => (this.#idleSinceMs = clock.monotonicMs()))
-        .catch((error: unknown) => {
-          this.#o.logger.error({ error }, 'cannot program the network')
-          this.schedule(RETRY_MS)
-        })
+        .catch((error: unknown) => this.retryLater(error))
     })
+  }
+
+  /** Repeats a programming that has failed with this error. */
+  retryLater(error: unknown): void {
+    if (!isFault(error)) this.#o.logger.error({ error }, 'cannot program the network')
+    this.schedule(RETRY_MS)
+  }
+
+  /** Finds and holds the object that is to blame for a bug that other work has met. Must run in the plane's queue. */
+  async findCulprit(): Promise<void> {
+    this.#faults.discardPlans()
+    await this.programNow().catch((error: unknown) => this.retryLater(error))
   }
 
   /** Runs the scheduled programming immediately. Must run in the plane's queue. */
@@ -139,6 +181,7 @@ export class ClusterProgrammer {
 
   async close(): Promise<void> {
     this.#closed = true
+    this.#faults.close()
     this.#timer?.clear()
     this.#timer = undefined
     await this.settled()
@@ -146,6 +189,19 @@ export class ClusterProgrammer {
 
   /** Programs the current state into the kernel. Must run in the plane's queue. */
   async programNow(repair?: () => Promise<void>): Promise<void> {
+    const { state } = this.#o
+    const { cluster, model, revision, failures } = await this.#faults.contain(() => this.#program(repair))
+    state.noteProgrammedVips(model.cluster)
+    // This saves the flows first. The new state no longer has their addresses, so after a crash they could not be
+    // found.
+    this.#staleFlows.end(revision)
+    state.store.saveCluster(cluster)
+    this.#faults.noteProgrammed(cluster)
+    if (this.#noteFailures(failures)) this.schedule(CONTAINER_RETRY_MS)
+    else this.#acknowledge(cluster)
+  }
+
+  async #program(repair: (() => Promise<void>) | undefined) {
     const { state, programmer } = this.#o
     const cluster = state.cluster
     await this.#learnUplink(cluster)
@@ -153,14 +209,14 @@ export class ClusterProgrammer {
     await this.#holdMeshPorts()
     const { revision } = this.#staleFlows
     const model = state.model()
+    // An error in the names must show now, while the change that has caused it can still be held back.
+    state.names()
     const failures = await programmer.program(model, repair === undefined ? {} : { repair })
-    state.noteProgrammedVips(model.cluster)
-    // This saves the flows first. The new state no longer has their addresses, so after a crash they could not be
-    // found.
-    this.#staleFlows.end(revision)
-    state.store.saveCluster(cluster)
-    if (this.#noteFailures(failures)) this.schedule(CONTAINER_RETRY_MS)
-    else this.#acknowledge(cluster)
+    for (const record of failures.size === 0 ? [] : model.sandboxes) {
+      const bug = findBug(failures.get(record.containerId))
+      if (bug !== undefined) guardOf(model).blame(toFaultObject(record), bug)
+    }
+    return { cluster, model, revision, failures }
   }
 
   #acknowledge(cluster: ClusterNetworkState | undefined): void {
@@ -241,6 +297,9 @@ export class ClusterProgrammer {
     for (const key of state.noticeKeys('mesh')) if (!keys.has(key)) state.withdrawNotice(key)
   }
 }
+
+/** Returns true for a failure of `programNow` that is recorded as a fault already. */
+export const isFault = (error: unknown): boolean => findBug(error) !== undefined || hasCode(error, 'network-failed')
 
 /** Returns the addresses of endpoints that were serving before and are not any more. */
 function findMoves(

@@ -1,9 +1,10 @@
 /** Remembers the tables and mesh routes that were last programmed into each container, and plans the difference. */
-import type { EssaimError } from '../shared/base/errors.ts'
+import { hasCode, type EssaimError } from '../shared/base/errors.ts'
 import type { Kernel } from './linux/kernel.ts'
 import type { KernelStep } from './model/steps.ts'
 import { ingressGateways } from './plan/desired.ts'
 import { ContainerTablePlanner, hasTables, NO_TABLES, type KnownTables } from './plan/container-tables.ts'
+import { guardOf, toFaultObject } from './plan/guard.ts'
 import type { Model, SandboxRecord } from './plan/model.ts'
 import { meshRouteSteps } from './plan/sandbox.ts'
 import type { TableChange } from './model/ruleset.ts'
@@ -111,7 +112,9 @@ export class ContainerProgrammer {
   async #programEach(model: Model, records: readonly SandboxRecord[]): Promise<ContainerFailures> {
     const deduplicate = changeDeduplicator()
     const plans = records.flatMap((record) => {
-      const { steps, commit } = this.plan(model, record)
+      const programme = this.#planUnlessHeld(model, record)
+      if (programme === undefined) return []
+      const { steps, commit } = programme
       if (steps.length > 0) return [{ record, commit, steps: steps.map(deduplicate) }]
       // The next plan then starts from the same objects as the plans of the container's neighbours.
       commit()
@@ -129,6 +132,16 @@ export class ContainerProgrammer {
       failures.set(record.containerId, error)
     }
     return failures
+  }
+
+  /** Returns undefined if a known bug prevents the plan. The container then keeps the tables that it has. */
+  #planUnlessHeld(model: Model, record: SandboxRecord): ContainerProgramme | undefined {
+    try {
+      return guardOf(model).attempt(toFaultObject(record), () => this.plan(model, record))
+    } catch (error) {
+      if (hasCode(error, 'network-failed')) return undefined
+      throw error
+    }
   }
 }
 

@@ -5,6 +5,7 @@
  * difference. A repeated call changes nothing. All kernel calls run on a separate thread.
  */
 import type { Duplex } from 'node:stream'
+import { unavailable } from '../shared/base/errors.ts'
 
 export type NetworkDriver = 'bridge' | 'overlay' | 'macvlan' | 'ipvlan' | 'host' | 'none' | 'plugin'
 
@@ -324,6 +325,16 @@ export interface PlaneNotice {
   readonly message: string
 }
 
+/**
+ * Returns the error for work that must wait until a fault of the network has ended.
+ *
+ * @param subject such as `network shop_default`
+ */
+export const networkFailed = (subject: string): Error =>
+  unavailable('network-failed', `this node cannot set up ${subject}, because of a bug in Essaim`, {
+    hint: 'see "essaim status"',
+  })
+
 export interface NetworkPlane {
   /**
    * Starts the plane. Adopts the namespaces, bridges, tables and sockets of an earlier process, and repairs the rest.
@@ -350,6 +361,8 @@ export interface NetworkPlane {
   /**
    * Creates the namespace with its interfaces, addresses, routes, rules and DNS. If any part fails, everything is
    * undone.
+   *
+   * @throws unavailable `network-failed`, and others
    */
   createSandbox(request: SandboxRequest): Promise<SandboxState>
   sandbox(containerId: string): SandboxState | undefined
@@ -382,8 +395,12 @@ export interface NetworkPlane {
 
   /**
    * Replaces the cluster's state. Frequent calls are merged. Undefined means that the node has left the cluster.
+   *
+   * @param omittedIds networks and services that are missing in the state because of a bug. They stay as they are
    */
-  applyCluster(state: ClusterNetworkState | undefined): void
+  applyCluster(state: ClusterNetworkState | undefined, omittedIds?: readonly string[]): void
+  /** Returns true while a bug keeps the plane from programming the network, service or task with this id. */
+  hasFailed(id: string): boolean
   /**
    * Returns whether another node responds on the data path within one second. If it does, also adapts to the MTU of
    * the path from time to time.

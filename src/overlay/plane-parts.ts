@@ -51,8 +51,8 @@ export interface Parts {
 }
 
 export function composeParts(kernel: Kernel, plane: PlaneCore): Parts {
-  const { options, state, owner } = plane
-  const { clock, logger, execRoot } = options
+  const { options, state, owner, inQueue } = plane
+  const { clock, logger, faults, execRoot } = options
   const programmer = new Programmer({
     kernel,
     owner,
@@ -64,7 +64,8 @@ export function composeParts(kernel: Kernel, plane: PlaneCore): Parts {
   const addresses = new AddressBook()
   const relay = new Ipv6Relay(clock, logger, (port) => relayTarget(state.sandboxes(), port))
   const ports = new PortHolder(kernel, relay)
-  const dns = createDnsServer(plane)
+  const cluster = new ClusterProgrammer({ state, kernel, programmer, ports, clock, logger, faults, inQueue })
+  const dns = createDnsServer(plane, cluster)
   const { bridge = {}, defaultPools: pools = [] } = options
   const mtu = options.mtu ?? DEFAULT_MTU
   const defaultHostAddress = options.defaultHostAddress ?? '0.0.0.0'
@@ -97,15 +98,6 @@ export function composeParts(kernel: Kernel, plane: PlaneCore): Parts {
   const recovery = { state, kernel, addresses, ports, resolvers, logger, netnsDir }
   const endpointSteps = sandboxes.endpointSteps.bind(sandboxes)
   const repair = new SandboxRepair({ state, kernel, programmer, logger, owner, endpointSteps })
-  const cluster = new ClusterProgrammer({
-    state,
-    kernel,
-    programmer,
-    ports,
-    clock,
-    logger,
-    inQueue: plane.inQueue,
-  })
   const tableSize = options.connectionTableSize
   const connections = new ConnectionWatch({ state, kernel, cluster, clock, logger, tableSize })
   const audit = new Audit({
@@ -122,14 +114,17 @@ export function composeParts(kernel: Kernel, plane: PlaneCore): Parts {
   return { kernel, programmer, relay, ports, dns, networks, sandboxes, recovery, repair, cluster, audit }
 }
 
-function createDnsServer({ options, state, resolverSettings, resolved }: PlaneCore): DnsServer {
+function createDnsServer(
+  { options, state, resolverSettings, resolved }: PlaneCore,
+  cluster: ClusterProgrammer,
+): DnsServer {
   const { clock, logger } = options
   return new DnsServer({
     clock,
     logger,
     source: {
       sandbox: (id) => state.sandbox(id),
-      names: () => state.names(),
+      names: () => cluster.names(),
       resolved,
       upstreams: (sandbox) => upstreamsFor(sandbox, resolverSettings.upstreamsOf(sandbox.dns), state),
       sourceFor: (sandbox, server) => sourceFor(sandbox, server, state),

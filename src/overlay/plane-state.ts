@@ -7,6 +7,7 @@ import { addressPart } from '../shared/ipam/index.ts'
 import { addressesOf, clusterAddresses, type NetworkAddress, bridgeNameOf } from './plan/desired.ts'
 import type { Model, SandboxRecord, TunnelKeys, UnroutedLinks } from './plan/model.ts'
 import { findChangedEndpoints } from './plan/cluster-groups.ts'
+import { PlanGuard, type GuardedModel } from './plan/guard.ts'
 import { DEFAULT_BRIDGE } from './model/names.ts'
 import type { PlaneStore } from './store.ts'
 import { RecordSet } from './plan/record-set.ts'
@@ -52,6 +53,7 @@ export class PlaneState {
   /** The last table that was built, even if it is outdated. The next one takes over its unchanged networks. */
   #lastNames: NameTable | undefined
   #newVips = new Set<string>()
+  #guard = new PlanGuard()
   defaultBridgeName = DEFAULT_BRIDGE
   pathMtu = 1500
   isBehindNat = false
@@ -78,6 +80,11 @@ export class PlaneState {
     this.#names = undefined
   }
 
+  setGuard(guard: PlanGuard): void {
+    this.#guard = guard
+    this.#names = undefined
+  }
+
   /**
    * Keeps the VIPs that `next` adds out of DNS until the kernel has their rules. The kernel would never translate a UDP
    * flow that began before.
@@ -94,7 +101,7 @@ export class PlaneState {
     this.#names = undefined
   }
 
-  model(): Model {
+  model(): GuardedModel {
     this.#deadByNetwork ??= groupAddresses(this.#dead)
     return {
       ...this.#settings,
@@ -111,6 +118,7 @@ export class PlaneState {
       dead: this.#deadByNetwork,
       throttled: [...this.throttled.keys()].flatMap((id) => this.sandbox(id)?.endpoints ?? []),
       unrouted: this.unrouted,
+      guard: this.#guard,
     }
   }
 
@@ -118,6 +126,11 @@ export class PlaneState {
     this.#names ??= new NameTable(this.model(), this.#newVips, this.#lastNames)
     this.#lastNames = this.#names
     return this.#names
+  }
+
+  /** The last table that `names` could build. */
+  get lastNames(): NameTable | undefined {
+    return this.#lastNames
   }
 
   sandbox(containerId: string): SandboxRecord | undefined {

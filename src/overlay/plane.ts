@@ -3,8 +3,10 @@ import type { Duplex } from 'node:stream'
 import { createHash } from 'node:crypto'
 import type { Timer } from '../shared/base/clock.ts'
 import { conflict } from '../shared/base/errors.ts'
+import { findBug } from '../shared/base/faults.ts'
 import { SerialQueue } from '../shared/base/lifecycle.ts'
 import type { Audit } from './audit.ts'
+import { isFault } from './cluster-programmer.ts'
 import type {
   ClusterNetworkState,
   EndpointRequest,
@@ -19,6 +21,7 @@ import type {
   SandboxRequest,
   SandboxState,
 } from './contract.ts'
+import { networkFailed } from './contract.ts'
 import { prepareHost } from './host-settings.ts'
 import { addressPart } from '../shared/ipam/cidr.ts'
 import { Kernel } from './linux/kernel.ts'
@@ -131,7 +134,13 @@ export class Plane implements NetworkPlane {
     parts.networks.dropUnusedInstances()
     await prepareHost(parts.kernel, this.#state)
     await parts.programmer.removeUnfinished()
-    await parts.cluster.programNow(() => parts.repair.restoreAll())
+    await parts.cluster
+      .programNow(() => parts.repair.restoreAll())
+      .catch((error: unknown) => {
+        // The kernel keeps what it has. If essaimd did not start, the containers would lose their DNS.
+        if (!isFault(error)) throw error
+        parts.cluster.retryLater(error)
+      })
     await parts.cluster.settled()
     await parts.audit.watchFirewall()
   }
@@ -180,6 +189,23 @@ export class Plane implements NetworkPlane {
     })
   }
 
+  /** Runs a task that is safe to repeat. Its bug may be that of another network, which the second attempt avoids. */
+  async #repeatAfterBug<T>(parts: Parts, task: () => Promise<T>): Promise<T> {
+    try {
+      return await task()
+    } catch (error) {
+      if (findBug(error) === undefined) throw error
+      await parts.cluster.findCulprit()
+      return await task()
+    }
+  }
+
+  /** @throws unavailable `network-failed` */
+  #requireWorking(endpoints: readonly EndpointRequest[]): void {
+    const failed = endpoints.find(({ networkId }) => this.hasFailed(networkId))?.networkId
+    if (failed !== undefined) throw networkFailed(`network ${this.network(failed)?.name ?? failed}`)
+  }
+
   createNetwork(request: NetworkRequest): Promise<NetworkDefinition> {
     return this.#run(async (parts) => {
       const network = await parts.networks.create(request)
@@ -211,8 +237,11 @@ export class Plane implements NetworkPlane {
   }
 
   createSandbox(request: SandboxRequest): Promise<SandboxState> {
-    return this.#changeEndpoints(request.endpoints, async (parts) =>
-      this.#stateOf(await parts.sandboxes.create(request)),
+    return this.#changeEndpoints(request.endpoints, (parts) =>
+      this.#repeatAfterBug(parts, async () => {
+        this.#requireWorking(request.endpoints)
+        return this.#stateOf(await parts.sandboxes.create(request))
+      }),
     )
   }
 
@@ -237,8 +266,11 @@ export class Plane implements NetworkPlane {
   }
 
   connect(containerId: string, endpoint: EndpointRequest): Promise<EndpointState> {
-    return this.#changeEndpoints([endpoint], async (parts) =>
-      toEndpointState(await parts.sandboxes.connect(containerId, endpoint)),
+    return this.#changeEndpoints([endpoint], (parts) =>
+      this.#repeatAfterBug(parts, async () => {
+        this.#requireWorking([endpoint])
+        return toEndpointState(await parts.sandboxes.connect(containerId, endpoint))
+      }),
     ).finally(() => this.#scheduleSweep())
   }
 
@@ -275,7 +307,7 @@ export class Plane implements NetworkPlane {
   }
 
   async destroySandbox(containerId: string): Promise<void> {
-    await this.#changeEndpoints([], (parts) => parts.sandboxes.destroy(containerId))
+    await this.#changeEndpoints([], (parts) => this.#repeatAfterBug(parts, () => parts.sandboxes.destroy(containerId)))
     this.#scheduleSweep()
   }
 
@@ -291,9 +323,13 @@ export class Plane implements NetworkPlane {
     })
   }
 
-  applyCluster(state: ClusterNetworkState | undefined): void {
+  applyCluster(state: ClusterNetworkState | undefined, omittedIds?: readonly string[]): void {
     this.#pathMtus.keep(state?.peers.map(({ vtepAddress }) => vtepAddress) ?? [])
-    this.#parts?.cluster.apply(state)
+    this.#parts?.cluster.apply(state, omittedIds)
+  }
+
+  hasFailed(id: string): boolean {
+    return this.#parts?.cluster.hasFailed(id) === true
   }
 
   async reaches(ingressAddress: string): Promise<boolean> {
@@ -359,7 +395,10 @@ export class Plane implements NetworkPlane {
     try {
       if (this.#parts !== undefined) await what(this.#parts.audit)
     } catch (error) {
-      if (this.#parts !== undefined) this.#options.logger.warn({ error }, 'the audit of the network failed')
+      if (this.#parts === undefined) return
+      const bug = findBug(error)
+      if (bug === undefined) this.#options.logger.warn({ error }, 'the audit of the network failed')
+      else this.#options.faults.note({ part: 'audit of the network' }, bug)
     }
   }
 }

@@ -234,7 +234,7 @@ export class Programmer {
 
   planHost(model: Model, vanishing: ReadonlySet<string> = new Set()): HostProgramme {
     const before = this.#applied ?? NOTHING_APPLIED
-    const { links, host, bridge, host6, udpPorts } = this.#planner.describe(model)
+    const { links, host, bridge, host6, udpPorts } = this.#planner.describe(model, before.links)
     const changes = [planChange(before.host, host)]
     if (bridge !== undefined) changes.push(planChange(before.bridge, bridge))
     // After a start, a table of an earlier process may exist.

@@ -19,6 +19,7 @@ import type { ReadResult } from '../shared/base/read-state.ts'
 import { encodeCluster } from './cluster-json.ts'
 import type { ClusterNetworkState, NetworkDefinition } from './contract.ts'
 import type { FlowsToEnd } from './model/steps.ts'
+import type { KeptParts } from './plan/guard.ts'
 import type { SandboxRecord, TunnelKeys, UnroutedLinks } from './plan/model.ts'
 import { RunFiles } from './run-files.ts'
 
@@ -37,6 +38,8 @@ export interface PlaneStore extends SandboxStore {
   saveNetworks(networks: readonly NetworkDefinition[]): void
   loadCluster(): ClusterNetworkState | undefined
   saveCluster(state: ClusterNetworkState | undefined): void
+  loadNetworkParts(): KeptParts
+  saveNetworkParts(parts: KeptParts): void
   readonly unroutedFile: string
   loadUnrouted(): ReadResult<UnroutedLinks>
   saveUnrouted(links: UnroutedLinks): void
@@ -58,6 +61,7 @@ export function openPlaneStore(options: { readonly stateDir: string; readonly ex
   const networksFile = join(options.stateDir, 'networks.json')
   const sandboxDir = join(options.execRoot, 'sandboxes')
   const clusterFile = join(options.execRoot, 'cluster-network.json')
+  const partsFile = join(options.execRoot, 'network-parts.json')
   const keysFile = join(options.execRoot, 'tunnel-keys.json')
   const unroutedFile = join(options.execRoot, 'unrouted-links.json')
   const flowsFile = join(options.execRoot, 'flows-to-end.json')
@@ -67,13 +71,18 @@ export function openPlaneStore(options: { readonly stateDir: string; readonly ex
   const files = new RunFiles(options.execRoot)
   return {
     untilReadable: (clock) =>
-      files.untilReadable([clusterFile, keysFile, unroutedFile, flowsFile, ...listRecords(sandboxDir)], clock),
+      files.untilReadable(
+        [clusterFile, partsFile, keysFile, unroutedFile, flowsFile, ...listRecords(sandboxDir)],
+        clock,
+      ),
     ...openOwnAddress(join(options.stateDir, 'own-address')),
     loadNetworks: () => parseNetworks(networksFile, readWithSpare(networksFile) ?? '[]'),
     saveNetworks: (networks) => writeWithSpareSync(networksFile, JSON.stringify(networks, undefined, 1)),
     ...openSandboxes(sandboxDir, files),
     loadCluster: () => files.read(clusterFile, (text) => JSON.parse(text) as ClusterNetworkState).value,
     saveCluster: (state) => saveOrRemove(clusterFile, state, encodeCluster),
+    loadNetworkParts: () => files.read(partsFile, (text) => JSON.parse(text) as KeptParts).value ?? {},
+    saveNetworkParts: (parts) => saveOrRemove(partsFile, parts),
     unroutedFile,
     loadUnrouted: () => files.read(unroutedFile, (text) => JSON.parse(text) as UnroutedLinks),
     saveUnrouted: (links) => saveOrRemove(unroutedFile, links),

@@ -6,12 +6,18 @@ export class FakePlane {
   applied = 0
   /** If false, the test must call `programme`. */
   immediate = true
+  omittedIds: readonly string[] = []
   readonly #listeners: ((sequence: number) => void)[] = []
 
-  applyCluster(state: ClusterNetworkState | undefined): void {
+  applyCluster(state: ClusterNetworkState | undefined, omittedIds: readonly string[] = []): void {
+    this.omittedIds = omittedIds
     this.state = state
     this.applied += 1
     if (state !== undefined && this.immediate) queueMicrotask(() => this.programme(state.sequence))
+  }
+
+  hasFailed(): boolean {
+    return false
   }
 
   reaches(): Promise<boolean> {

@@ -12,6 +12,7 @@ import { isPublicAlias } from '../../shared/base/stack-labels.ts'
 import { isIpv6Text } from '../../shared/ipam/ipv6.ts'
 import { gatewayEndpoint, isDefaultBridge, type Model, type SandboxRecord } from '../plan/model.ts'
 import { endpointsOn, servicesOn } from '../plan/cluster-groups.ts'
+import { guardOf } from '../plan/guard.ts'
 import { isSameData } from '../plan/same-data.ts'
 import { BRIEF_TTL_S, NetworkNames, STABLE_TTL_S, type NameClaim, type LocalMember } from './network-names.ts'
 
@@ -58,7 +59,9 @@ export class NameTable {
         members: membersByNetwork.get(network.id) ?? [],
       }
       const known = previous === undefined ? undefined : previous.#networks.get(network.id)
-      this.#networks.set(network.id, known && isSameData(known.sources, sources) ? known : new NetworkNames(sources))
+      const collect = () => (known && isSameData(known.sources, sources) ? known : new NetworkNames(sources))
+      const names = guardOf(model).attempt({ type: 'network', id: network.id }, collect) ?? known
+      if (names !== undefined) this.#networks.set(network.id, names)
     }
   }
 

@@ -3,6 +3,7 @@ import { closeSync, openSync, readdirSync, readFileSync, writeFileSync, writeSyn
 import { bestEffortSync } from '../../shared/base/best-effort.ts'
 import { libc } from '../../shared/base/libc.ts'
 import { EssaimError, messageOf, systemErrorCode } from '../../shared/base/errors.ts'
+import { findBug } from '../../shared/base/faults.ts'
 import { WIREGUARD_LINK } from '../model/names.ts'
 import { CONNECTION, OVERLAY_MARK, planRouting } from '../model/routing.ts'
 import { TABLE } from '../model/ruleset.ts'
@@ -244,6 +245,7 @@ function toFailure(thrown: unknown, group: number, index: number): FailureRecord
     message: messageOf(thrown),
     facts: errno === undefined ? {} : { errno },
     hint: undefined,
+    bug: findBug(thrown),
     group,
     index,
   }

@@ -1,7 +1,9 @@
 /** Sends steps from the main thread to the kernel thread. */
+import { AssertionError } from 'node:assert'
 import { Worker } from 'node:worker_threads'
 import { bestEffort } from '../../shared/base/best-effort.ts'
 import { EssaimError, unavailable, type ErrorClass } from '../../shared/base/errors.ts'
+import { isBug } from '../../shared/base/faults.ts'
 import type {
   Batch,
   BatchResponse,
@@ -108,12 +110,17 @@ export class Kernel {
   }
 }
 
+/** A failed assertion arrives as a plain `Error`, which would not count as a bug. */
+const reviveBug = (bug: Error): Error =>
+  isBug(bug) ? bug : Object.assign(new AssertionError({ message: bug.message }), { stack: bug.stack ?? '' })
+
 function revive(failure: FailureRecord): EssaimError {
   return new EssaimError({
     class: failure.class as ErrorClass,
     code: failure.code,
     message: failure.message,
     facts: { ...failure.facts, step: failure.index },
+    ...(failure.bug && { cause: reviveBug(failure.bug) }),
     ...(failure.hint === undefined ? {} : { hint: failure.hint }),
   })
 }

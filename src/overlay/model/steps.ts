@@ -294,6 +294,8 @@ export interface FailureRecord {
   readonly message: string
   readonly facts: Readonly<Record<string, string | number | boolean>>
   readonly hint: string | undefined
+  /** The error itself, if it is a bug. A copy between threads keeps its stack trace. */
+  readonly bug?: Error | undefined
   readonly group: number
   /** Index of the failed step in its group. */
   readonly index: number

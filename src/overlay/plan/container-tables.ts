@@ -15,6 +15,7 @@ import {
   type RulesVip,
 } from '../rules/container.ts'
 import { IPV4, IPV6 } from '../rules/words.ts'
+import { guardOf } from './guard.ts'
 import { endpointAddresses, neighbourLimitOf, type Model, type SandboxRecord } from './model.ts'
 import { listDeadAddresses6, rulesIngress } from './rules-input.ts'
 import { isSameData } from './same-data.ts'
@@ -100,7 +101,7 @@ export class ContainerTablePlanner {
     const overlayIds = calling.filter(({ driver }) => driver === 'overlay').map(({ networkId }) => networkId)
     const balancedIds = calling.map(({ networkId }) => networkId)
     const overlays = (model.cluster?.networks ?? []).filter(({ id }) => overlayIds.includes(id))
-    const { vips, vips6 } = this.#vips.of(model.cluster, balancedIds)
+    const { vips, vips6 } = this.#vips.of(model.cluster, balancedIds, guardOf(model))
     const desired = {
       ip: { vips, dead: overlayIds.flatMap((id) => model.dead.get(id) ?? []) },
       ip6: { vips: vips6, dead: overlays.flatMap((network) => listDeadAddresses6(model, network)) },

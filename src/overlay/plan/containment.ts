@@ -4,12 +4,20 @@ import type { Family } from '../../shared/ipam/prefix.ts'
 import type { ClusterPort } from '../contract.ts'
 import type { ContainedInterface, ContainmentRulesInput, OpenPort } from '../rules/containment.ts'
 import { bridgeNameOf, findNetwork } from './desired.ts'
+import { guardOf, toFaultObject, toSandboxKey } from './guard.ts'
 import { addressWithin } from './host-addresses.ts'
 import type { Model, SandboxRecord } from './model.ts'
 
 /** Returns undefined if this node has no contained container: it then needs no rules. */
 export function containmentRulesInput(model: Model, family: Family): ContainmentRulesInput | undefined {
-  const interfaces = model.sandboxes.flatMap((sandbox) => listContainedInterfaces(model, sandbox))
+  const keep = (sandbox: SandboxRecord): readonly ContainedInterface[] =>
+    guardOf(model).keep(
+      toFaultObject(sandbox),
+      'contained',
+      () => listContainedInterfaces(model, sandbox),
+      toSandboxKey(sandbox),
+    )
+  const interfaces = model.sandboxes.filter(({ blocked }) => blocked !== undefined).flatMap(keep)
   if (interfaces.length === 0) return undefined
   const { nodes = [], services = [], proxyPorts = [] } = model.cluster ?? {}
   const isOfFamily = (address: string): boolean => isIpv6Text(address) === (family === 6)

@@ -1,11 +1,12 @@
 /** Computes the host's links and addresses from the model. */
-import type { ClusterNetworkState, NetworkDefinition } from '../contract.ts'
+import { networkFailed, type ClusterNetworkState, type NetworkDefinition } from '../contract.ts'
 import { addressPart, prefixLengthPart } from '../../shared/ipam/cidr.ts'
 import { isIpv6Text, pairedAddress, pairOf } from '../../shared/ipam/ipv6.ts'
 import { isHostGateway, parentName } from './driver-options.ts'
 import { wireguardPlan } from './encryption.ts'
 import { createEntryPlanner } from './entries.ts'
-import { ROUTER_ADDRESS, type Entries, type BridgePlan, type HostLinks, type TunnelPlan } from './links.ts'
+import { guardOf } from './guard.ts'
+import { NO_LINKS, ROUTER_ADDRESS, type Entries, type BridgePlan, type HostLinks, type TunnelPlan } from './links.ts'
 import { isEncrypted, isDefaultBridge, mtuOf, OPTION_BRIDGE_NAME, publishingEndpoint, type Model } from './model.ts'
 import {
   aliasOf,
@@ -75,7 +76,7 @@ export function bridgeMac(network: NetworkDefinition, address: string): string {
   return macOfAddress(addressPart(address === '' ? (subnet?.gateway ?? '') : address))
 }
 
-function bridgePlan(model: Model, network: NetworkDefinition, published: boolean): BridgePlan {
+export function bridgePlan(model: Model, network: NetworkDefinition, published: boolean): BridgePlan {
   const address = bridgeAddress(model, network)
   const gateway6 = bridgeAddress6(network)
   const name = bridgeNameOf(model, network)
@@ -97,15 +98,49 @@ function bridgePlan(model: Model, network: NetworkDefinition, published: boolean
 /** The part of the host's links that does not depend on the cluster's services and endpoints. */
 interface HostDevices extends Omit<HostLinks, 'entries' | 'wireguard'> {
   readonly overlays: readonly NetworkDefinition[]
-  /** By network id. */
-  readonly entryPlanners: ReadonlyMap<string, (endpoints: Endpoints) => readonly Entries[]>
+  /** By network id. A held network may have none. */
+  readonly entryPlanners: ReadonlyMap<string, ((endpoints: Endpoints) => readonly Entries[]) | undefined>
 }
 
-/** Returns all links and entries that the plane needs in the host's namespace. */
-export function desiredLinks(model: Model, devices = desiredDevices(model)): HostLinks {
+/**
+ * Returns all links and entries that the plane needs in the host's namespace.
+ *
+ * @param known what the host has. A held network keeps these entries if its own cannot be planned
+ */
+export function desiredLinks(model: Model, devices = desiredDevices(model), known = NO_LINKS): HostLinks {
   const { overlays, entryPlanners, ...links } = devices
-  const entries = [...entryPlanners].flatMap(([networkId, plan]) => plan(endpointsOn(model.cluster, networkId)))
-  return { ...links, entries: new Set(entries), wireguard: wireguardPlan(model, overlays) }
+  const entries = overlays.flatMap(({ id, vni = 0 }) => {
+    const plan = () => entryPlanners.get(id)?.(endpointsOn(model.cluster, id))
+    return guardOf(model).attempt({ type: 'network', id }, plan) ?? keepEntries(known, vni, links.ports)
+  })
+  return { ...links, entries: new Set(entries), wireguard: planOrKeepWireguard(model, overlays, known) }
+}
+
+/** All encrypted networks share the device. It stays as it is only when all of them are held. */
+function planOrKeepWireguard(
+  model: Model,
+  overlays: readonly NetworkDefinition[],
+  known: HostLinks,
+): HostLinks['wireguard'] {
+  const encrypted = overlays.filter(isEncrypted)
+  for (const { id } of encrypted) {
+    const plan = guardOf(model).attempt({ type: 'network', id }, () => wireguardPlan(model, overlays))
+    if (plan !== undefined) return plan
+  }
+  if (encrypted.length > 0 && known.wireguard === undefined) throw networkFailed('the encryption of its networks')
+  return encrypted.length > 0 ? known.wireguard : undefined
+}
+
+function keepEntries(known: HostLinks, vni: number, ports: HostLinks['ports']): Entries {
+  const bridge = bridgeNameOfOverlay(vni)
+  const isOwn = ({ link }: { readonly link: string }): boolean =>
+    link === bridge || link === tunnelName(vni) || ports.get(link) === bridge
+  const parts = [...known.entries]
+  return {
+    forwards: parts.flatMap(({ forwards }) => forwards.filter(isOwn)),
+    tunnelForwards: parts.flatMap(({ tunnelForwards }) => tunnelForwards.filter(isOwn)),
+    neighbours: parts.flatMap(({ neighbours }) => neighbours.filter(isOwn)),
+  }
 }
 
 export function desiredDevices(model: Model): HostDevices {
@@ -113,14 +148,17 @@ export function desiredDevices(model: Model): HostDevices {
   const tunnels = new Map<string, TunnelPlan>()
   const ports = new Map<string, string>()
   const published = publishedNetworks(model)
-  for (const network of model.networks) {
-    if (network.driver === 'bridge')
-      bridges.set(bridgeNameOf(model, network), bridgePlan(model, network, published.has(network.id)))
-  }
+  const guard = guardOf(model)
   const overlays = overlaysInUse(model)
+  for (const network of [...model.networks.filter(({ driver }) => driver === 'bridge'), ...overlays]) {
+    const bridge = guard.keep({ type: 'network', id: network.id }, 'bridge', () =>
+      bridgePlan(model, network, published.has(network.id)),
+    )
+    bridges.set(bridgeNameOf(model, network), bridge)
+  }
   for (const network of overlays) {
-    bridges.set(bridgeNameOf(model, network), bridgePlan(model, network, published.has(network.id)))
-    tunnels.set(tunnelName(network.vni ?? 0), tunnelPlan(model, network))
+    const tunnel = guard.keep({ type: 'network', id: network.id }, 'tunnel', () => tunnelPlan(model, network))
+    tunnels.set(tunnelName(tunnel.vni), tunnel)
   }
   const interfaces = model.sandboxes.flatMap(({ endpoints }) => endpoints).filter((each) => each.hostInterface !== '')
   for (const { networkId, hostInterface } of interfaces) {
@@ -130,7 +168,9 @@ export function desiredDevices(model: Model): HostDevices {
   const interfacesByNetwork = Map.groupBy(interfaces, ({ networkId }) => networkId)
   const { nodeId = '', peers = [] } = model.cluster ?? {}
   const toPlanner = (network: NetworkDefinition) =>
-    createEntryPlanner({ network, nodeId, peers }, interfacesByNetwork.get(network.id) ?? [])
+    guard.attempt({ type: 'network', id: network.id }, () =>
+      createEntryPlanner({ network, nodeId, peers }, interfacesByNetwork.get(network.id) ?? []),
+    )
   const entryPlanners = new Map(overlays.map((network) => [network.id, toPlanner(network)]))
   const parents = new Map(
     model.networks
@@ -155,7 +195,7 @@ function publishedNetworks(model: Model): ReadonlySet<string> {
   return found
 }
 
-function tunnelPlan(model: Model, network: NetworkDefinition): TunnelPlan {
+export function tunnelPlan(model: Model, network: NetworkDefinition): TunnelPlan {
   const vni = network.vni ?? 0
   return {
     bridge: bridgeNameOf(model, network),

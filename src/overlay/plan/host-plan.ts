@@ -10,11 +10,12 @@ import { hostRuleset } from '../rules/host.ts'
 import { arpRuleset, withoutFib } from '../rules/unguarded.ts'
 import { IPV6 } from '../rules/words.ts'
 import { endpointsOn, servicesOn } from './cluster-groups.ts'
-import { desiredDevices, desiredLinks } from './desired.ts'
+import { bridgePlan, desiredDevices, desiredLinks, overlaysInUse, tunnelPlan } from './desired.ts'
+import { guardOf } from './guard.ts'
 import type { HostLinks } from './links.ts'
 import type { Model } from './model.ts'
 import { bridgeRulesInput } from './ports.ts'
-import { hostRulesInput, hostRulesInput6 } from './rules-input.ts'
+import { hostRulesInput, hostRulesInput6, rulesBridge } from './rules-input.ts'
 import { isSameData } from './same-data.ts'
 import { udpPortsOf, type UdpPorts } from './udp-ports.ts'
 
@@ -31,17 +32,32 @@ export interface HostPlan {
 const NO_DEAD: Model['dead'] = new Map()
 
 export class HostPlanner {
-  readonly #planOwn = rememberLast((model) => ({ devices: desiredDevices(model), bridge: planBridgeTable(model) }))
+  readonly #planOwn = rememberLast((model) => {
+    checkUnusedOverlays(model)
+    return { devices: desiredDevices(model), bridge: planBridgeTable(model) }
+  })
   readonly #planIpTables: (model: Model) => Omit<HostPlan, 'links' | 'bridge'> & Partial<Pick<HostPlan, 'bridge'>>
 
   constructor(antiSpoofing = true) {
     this.#planIpTables = rememberLast(antiSpoofing ? planIpTables : planUnguardedTables)
   }
 
-  describe(model: Model): HostPlan {
+  /** @param known see `desiredLinks` */
+  describe(model: Model, known?: HostLinks): HostPlan {
     const { devices, bridge } = this.#planOwn(withoutTasks(model))
-    return { links: desiredLinks(model, devices), bridge, ...this.#planIpTables(withOnlyIngress(model)) }
+    return { links: desiredLinks(model, devices, known), bridge, ...this.#planIpTables(withOnlyIngress(model)) }
   }
+}
+
+/** An overlay that cannot be planned must be known before a task needs it. That task then waits instead of failing. */
+function checkUnusedOverlays(model: Model): void {
+  const inUse = new Set(overlaysInUse(model))
+  for (const network of model.cluster?.networks.filter((each) => !inUse.has(each)) ?? [])
+    guardOf(model).attempt({ type: 'network', id: network.id }, () => {
+      bridgePlan(model, network, false)
+      tunnelPlan(model, network)
+      rulesBridge(model, network, 4)
+    })
 }
 
 export function planBridgeTable(model: Model): HostPlan['bridge'] {

@@ -17,6 +17,7 @@ import {
 } from './desired.ts'
 import { containmentRulesInput } from './containment.ts'
 import { gatewayMode, sourceAddress } from './driver-options.ts'
+import { guardOf } from './guard.ts'
 import { ROUTER_ADDRESS } from './links.ts'
 import {
   isEncrypted,
@@ -41,7 +42,7 @@ function overlaySubnets(network: NetworkDefinition, family: Family): readonly st
   return network.subnets.map(({ subnet }) => subnet).filter((subnet) => isIpv6Text(subnet) === (family === 6))
 }
 
-function rulesBridge(model: Model, network: NetworkDefinition, family: Family): RulesBridge {
+export function rulesBridge(model: Model, network: NetworkDefinition, family: Family): RulesBridge {
   const addresses = family === 4 ? [bridgeAddress(model, network)] : [bridgeAddress6(network) ?? '', ROUTER_ADDRESS]
   const translates = !network.internal && !network.ingress && gatewayMode(network, family) !== 'routed'
   return {
@@ -58,6 +59,9 @@ function rulesBridge(model: Model, network: NetworkDefinition, family: Family): 
     mtu: mtuOf(model, network),
   }
 }
+
+const keepRulesBridge = (model: Model, network: NetworkDefinition, family: Family): RulesBridge =>
+  guardOf(model).keep({ type: 'network', id: network.id }, `rules${family}`, () => rulesBridge(model, network, family))
 
 /** Returns whether a port of the mesh is limited to some addresses of the nodes. */
 export const hasLimitedPorts = (cluster: ClusterNetworkState | undefined): boolean =>
@@ -107,7 +111,7 @@ export function hostRulesInput(model: Model): HostRulesInput {
     else selfPairs.push([ingress.address, ingress.address])
   }
   return {
-    bridges: bridged.map((network) => rulesBridge(model, network, 4)),
+    bridges: bridged.map((network) => keepRulesBridge(model, network, 4)),
     forwards,
     mesh: meshPorts(model).filter((port) => model.heldMeshPorts.has(port)),
     selfPairs,
@@ -144,7 +148,7 @@ export function hostRulesInput6(model: Model): HostRulesInput | undefined {
     return [{ target: endpoint.ipv6.address, ports, isOnOverlay: endpoint.driver === 'overlay' }]
   })
   return {
-    bridges: networks.map((network) => rulesBridge(model, network, 6)),
+    bridges: networks.map((network) => keepRulesBridge(model, network, 6)),
     forwards: published.flatMap(({ target, ports, isOnOverlay }) =>
       ports.map((port) => ({ ...port, targetAddress: target, targetPort: port.containerPort, isOnOverlay })),
     ),

@@ -1,9 +1,10 @@
 /** Provides the VIPs that a container sees. The rules of each VIP are created once and shared by all containers. */
-import type { ClusterNetworkState, NetworkDefinition } from '../contract.ts'
+import { networkFailed, type ClusterNetworkState, type NetworkDefinition } from '../contract.ts'
 import { pairedAddress, pairOf, type SubnetPair } from '../../shared/ipam/ipv6.ts'
 import { balanceRules } from '../rules/balance.ts'
 import type { RulesVip } from '../rules/container.ts'
 import { backendsOf, endpointsAt, endpointsOn, groupServices, type Endpoints, type Services } from './cluster-groups.ts'
+import { NO_HOLDS, type PlanGuard } from './guard.ts'
 import { isSameData } from './same-data.ts'
 
 /** VIPs for IPv4, and for IPv6 where the network has it. */
@@ -42,32 +43,42 @@ const byAddress = (left: RulesVip, right: RulesVip): number => (left.address < r
 
 export class VipTable {
   #cluster: ClusterNetworkState | undefined
+  #guard: PlanGuard | undefined
   #byNetwork = new Map<string, NetworkVips>()
   /** Cached results of `of` for the current state, so that containers on the same networks share one list. */
   readonly #lists = new Map<string, Vips>()
 
-  /** Returns the VIPs of these networks, in the order of the networks and then by address. */
-  of(cluster: ClusterNetworkState | undefined, networkIds: readonly string[]): Vips {
+  /**
+   * Returns the VIPs of these networks, in the order of the networks and then by address.
+   *
+   * @throws unavailable `network-failed` if one of them is held, and this process has never planned its VIPs
+   */
+  of(cluster: ClusterNetworkState | undefined, networkIds: readonly string[], guard = NO_HOLDS): Vips {
     if (cluster === undefined) return NO_VIPS
-    if (cluster !== this.#cluster) this.#rebuild(cluster)
+    if (cluster !== this.#cluster || guard !== this.#guard) this.#rebuild(cluster, guard)
     const name = networkIds.join(' ')
     const known = this.#lists.get(name)
     if (known !== undefined) return known
+    const unplanned = networkIds.find((id) => groupServices(cluster).has(id) && !this.#byNetwork.has(id))
+    if (unplanned !== undefined) throw networkFailed(`network ${unplanned}`)
     const all = networkIds.flatMap((id) => this.#byNetwork.get(id) ?? [])
     const list = { vips: all.flatMap(({ vips }) => vips), vips6: all.flatMap(({ vips6 }) => vips6) }
     this.#lists.set(name, list)
     return list
   }
 
-  #rebuild(cluster: ClusterNetworkState): void {
-    const before = this.#byNetwork
-    this.#byNetwork = new Map()
+  #rebuild(cluster: ClusterNetworkState, guard: PlanGuard): void {
+    const byNetwork = new Map<string, NetworkVips>()
     const networks = new Map([...cluster.networks, ...(cluster.templates ?? [])].map((each) => [each.id, each]))
     for (const [id, services] of groupServices(cluster)) {
       const sources = { network: networks.get(id), services, endpoints: endpointsOn(cluster, id) }
-      const known = before.get(id)
-      this.#byNetwork.set(id, known && isSameData(known.sources, sources) ? known : planNetwork(sources, known))
+      const known = this.#byNetwork.get(id)
+      const plan = () => (known && isSameData(known.sources, sources) ? known : planNetwork(sources, known))
+      const vips = guard.attempt({ type: 'network', id }, plan) ?? known
+      if (vips !== undefined) byNetwork.set(id, vips)
     }
+    this.#byNetwork = byNetwork
+    this.#guard = guard
     this.#cluster = cluster
     this.#lists.clear()
   }

@@ -68,6 +68,7 @@ export function withNetworkPlugins(components: NetworkPluginComponents, director
     changeFences: plane.changeFences.bind(plane),
     renameSandbox: plane.renameSandbox.bind(plane),
     applyCluster: plane.applyCluster.bind(plane),
+    hasFailed: plane.hasFailed.bind(plane),
     reaches: plane.reaches.bind(plane),
     onLookup: plane.onLookup.bind(plane),
     onProgrammed: plane.onProgrammed.bind(plane),
