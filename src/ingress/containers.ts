@@ -2,16 +2,17 @@
 import type { ContainerSummary } from '../shared/api-types/containers.ts'
 import { messageOf } from '../shared/base/errors.ts'
 import type { Logger } from '../shared/base/logger.ts'
+import { memoize } from '../shared/base/memoize.ts'
 import type { ContainerEngine } from '../engine/contract.ts'
 import type { HttpEndpoint } from './contract.ts'
 import { loginHosts, loginMembers, parseRoutes, wantsRoutes } from '../shared/http-routes/index.ts'
-import type { Labels, RouteSource, StackMember, TraefikSettings } from '../shared/http-routes/index.ts'
+import type { Labels, RouteOrigin, RouteSource, StackMember, TraefikSettings } from '../shared/http-routes/index.ts'
 
 export interface RoutedContainer {
   readonly id: string
   readonly name: string
   /** Returns the same object while the settings are the same. */
-  sourceWith(settings: TraefikSettings): RouteSource
+  originWith(settings: TraefikSettings): RouteOrigin
   /** Empty while the container is paused or not healthy. */
   readonly endpoints: readonly HttpEndpoint[]
 }
@@ -80,21 +81,18 @@ function toRoutedContainer(
 ): RoutedContainer {
   const { name, stack, shortName } = member
   const ports = container.Ports.filter(({ Type }) => Type === 'tcp').map(({ PrivatePort }) => PrivatePort)
-  const sources = new WeakMap<TraefikSettings, RouteSource>()
-  const read = (settings: TraefikSettings): RouteSource => {
-    const declarations = parseRoutes(shortName && stack ? `${shortName}-${stack}` : name, labels, ports, settings)
-    return { ...member, id: container.Id, declarations, userFiles: {}, scalesToZero: false }
-  }
+  const facts = { ...member, id: container.Id, userFiles: {}, scalesToZero: false }
+  const originWith = memoize((settings: TraefikSettings): RouteOrigin => {
+    const declare = () => parseRoutes(shortName && stack ? `${shortName}-${stack}` : name, labels, ports, settings)
+    let source: RouteSource | undefined
+    return { facts, labels, read: () => (source ??= { ...facts, declarations: declare() }) }
+  })
   const address = addressOf(container, labels['traefik.docker.network'] ?? '', isOverlay)
   const isReady = container.State === 'running' && !/unhealthy|health: starting/.test(container.Status)
   return {
     id: container.Id,
     name,
-    sourceWith(settings) {
-      const source = sources.get(settings) ?? read(settings)
-      sources.set(settings, source)
-      return source
-    },
+    originWith,
     endpoints: isReady && address !== undefined ? [{ name, ...address }] : [],
   }
 }

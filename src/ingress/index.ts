@@ -17,8 +17,8 @@ import type { ServiceTraffic, TaskResponses } from '../../proto/gen/usage.ts'
 import { PROXY_NOT_STARTED } from '../shared/api-types/errors.ts'
 import type { Clock } from '../shared/base/clock.ts'
 import { readDate } from '../shared/base/dates.ts'
-import { failedPrecondition, unavailable } from '../shared/base/errors.ts'
-import type { Faults } from '../shared/base/faults.ts'
+import { failedPrecondition, unavailable, unlessMalformed } from '../shared/base/errors.ts'
+import { isBug, type Faults } from '../shared/base/faults.ts'
 import type { Logger } from '../shared/base/logger.ts'
 import { pathExists } from '../shared/base/read-state.ts'
 import { ReconcileLoop } from '../shared/base/reconcile-loop.ts'
@@ -29,19 +29,19 @@ import { mayHaveRoutes, readContainers, type RoutedContainer } from './container
 import type { AssignedProxy, HttpAssignment, HttpEndpoint } from './contract.ts'
 import { Departure } from './departure.ts'
 import { ErrorLogFilter, isFailedOrSlow, toStackLogName } from './error-log.ts'
-import { Haproxy, type LoggedRequest, type MemoryDirectories } from './haproxy/index.ts'
+import { Haproxy, type LoggedRequest, type MemoryDirectories, type Servers } from './haproxy/index.ts'
 import { RouteMeter, ServiceMeter } from './meters.ts'
 import { OutsideHosts } from './outside-hosts.ts'
 import {
   certificateRequests,
   describeLoss,
-  linkRoutes,
+  originsOfServices,
   settingsOf,
-  sourcesOfServices,
   trustedBy,
   warningsOf,
 } from '../shared/http-routes/index.ts'
-import type { Labels, Route, RouteSource } from '../shared/http-routes/index.ts'
+import type { Labels, Route, RouteOrigin } from '../shared/http-routes/index.ts'
+import { RoutePlanner, toFaultObject } from './route-planner.ts'
 import { toServers } from './servers.ts'
 import { TaskMeter } from './task-meter.ts'
 import { trace, type TraceRequest } from './trace.ts'
@@ -86,6 +86,7 @@ export class HttpProxy implements AssignedProxy {
   readonly #routeMeter = new RouteMeter()
   readonly #serviceMeter = new ServiceMeter()
   readonly #taskMeter = new TaskMeter()
+  readonly #planner: RoutePlanner
   readonly #gaps = new PlannedGaps()
   readonly #runningRequests: RunningRequests
   readonly #errorLogFilter: ErrorLogFilter
@@ -123,10 +124,8 @@ export class HttpProxy implements AssignedProxy {
     this.#runningRequests = new RunningRequests(clock, this.#haproxy)
     this.departure = this.#createDeparture()
     this.#webhooks = new WebhookServer(components)
-    this.#outsideHosts = new OutsideHosts(components, () => {
-      this.#isStale = true
-      this.#loop.kick()
-    })
+    this.#outsideHosts = new OutsideHosts(components, () => this.#applySoon())
+    this.#planner = new RoutePlanner(components, () => this.#applySoon())
     this.#loop = new ReconcileLoop(components, {
       part: 'configuration of the HTTP proxy',
       failed: 'the HTTP proxy does not have its routes',
@@ -147,7 +146,10 @@ export class HttpProxy implements AssignedProxy {
   assign(assignment: HttpAssignment | undefined): Promise<void> {
     if (this.#assignment === undefined && assignment !== undefined) this.#logCleaning.kick()
     this.#assignment = assignment
-    if (assignment !== undefined) this.#gaps.follow(assignment, this.#components.clock.wallMs())
+    const { clock, faults } = this.#components
+    // Without the gaps, requests are not held during an update. That must not keep the routes from changing.
+    if (assignment !== undefined)
+      void faults.attempt({ part: 'search for planned gaps' }, () => this.#gaps.follow(assignment, clock.wallMs()))
     this.#isStale = true
     const { promise } = (this.#applied ??= Promise.withResolvers())
     this.#loop.kick()
@@ -163,6 +165,7 @@ export class HttpProxy implements AssignedProxy {
     this.#unsubscribe()
     this.#outsideHosts.stop()
     await Promise.all([this.#loop.stop(), this.#logCleaning.stop()])
+    this.#planner.clear()
     this.#applied?.resolve()
     this.#closeServers()
     if (withMachine) await this.#haproxy.remove()
@@ -171,7 +174,8 @@ export class HttpProxy implements AssignedProxy {
 
   /** Returns the names for which this node's own containers need certificates. */
   containerDomains(): readonly string[] {
-    const names = this.#containerSources().flatMap(({ declarations }) => certificateRequests(declarations).flat())
+    const sources = this.#planner.read(this.#containerOrigins())
+    const names = sources.flatMap(({ declarations }) => certificateRequests(declarations).flat())
     return [...new Set(names)].sort()
   }
 
@@ -200,9 +204,7 @@ export class HttpProxy implements AssignedProxy {
     this.#dashboard?.close().closeAllConnections()
     this.#dashboard = server
     // Without an assignment, a round would stop the HAProxy of an earlier essaimd.
-    if (this.#assignment === undefined) return
-    this.#isStale = true
-    this.#loop.kick()
+    if (this.#assignment !== undefined) this.#applySoon()
   }
 
   /** Sets the function to call when a request starts to wait for a task. */
@@ -222,7 +224,9 @@ export class HttpProxy implements AssignedProxy {
     return {
       Problem: this.#problem(),
       Warnings: [
-        ...this.#sources().flatMap((source) => warningsOf(source, broken).map((text) => `${source.name}: ${text}`)),
+        ...this.#planner
+          .read(this.#origins())
+          .flatMap((source) => warningsOf(source, broken).map((text) => `${source.name}: ${text}`)),
         ...this.#outsideHosts.warnings(),
         ...[this.#haproxy.updateFailure].filter((text) => text !== ''),
       ],
@@ -284,6 +288,11 @@ export class HttpProxy implements AssignedProxy {
     return busy && `another program or a container uses port ${busy}`
   }
 
+  #applySoon(): void {
+    this.#isStale = true
+    this.#loop.kick()
+  }
+
   #checkNow(): void {
     this.#checkDueMs = 0
     if (this.#assignment !== undefined) this.#loop.kick()
@@ -298,6 +307,8 @@ export class HttpProxy implements AssignedProxy {
       await this.#haproxy.followUpdates()
     } catch (error) {
       this.#isStale = true
+      // The routes stay as they are, but their old addresses may soon belong to other stacks.
+      if (isBug(error)) await this.#haproxy.replaceServers(({ route }) => this.#findServers(route))
       throw error
     } finally {
       applied?.resolve()
@@ -308,19 +319,22 @@ export class HttpProxy implements AssignedProxy {
     this.#isStale = false
     if (this.#assignment === undefined) {
       this.#outsideHosts.follow([])
+      this.#planner.clear()
       this.#closeServers()
       await this.#haproxy.remove()
       return
     }
-    this.#taskMeter.follow(this.#assignment, this.#components.clock.monotonicMs())
+    const assignment = this.#assignment
+    const { clock, faults } = this.#components
+    void faults.attempt({ part: 'metering of tasks' }, () => this.#taskMeter.follow(assignment, clock.monotonicMs()))
     if (this.#taskMeter.needsCounters) void this.#readCounters()
-    const linked = linkRoutes(this.#sources(), this.#assignment.listeners.dashboardDomain)
-    this.#outsideHosts.follow(linked.flatMap(({ balancer }) => balancer?.servers.map(({ host }) => host) ?? []))
-    const routes = linked.map((route) => ({
-      route,
-      ...toServers(this.#endpointsOf(route), route.balancer?.port ?? 0),
-      gapDeadlineMs: this.#gaps.deadlineMs(route),
-    }))
+    const routes = this.#planner.plan(this.#origins(), this.#assignment.listeners.dashboardDomain, (planned, pass) => {
+      this.#outsideHosts.follow(planned.flatMap(({ route }) => route.balancer?.servers.map(({ host }) => host) ?? []))
+      return planned.map(({ route, profile }) => {
+        const follow = () => ({ ...this.#toServers(route), gapDeadlineMs: this.#gaps.deadlineMs(route) })
+        return { route, profile, ...(pass.attempt(toFaultObject(route.source), follow) ?? this.#keepServers(route)) }
+      })
+    })
     const { services } = this.#assignment
     const settings = settingsOf(services)
     const importedProxies = { http: trustedBy(settings, 'http'), https: trustedBy(settings, 'https') }
@@ -349,13 +363,29 @@ export class HttpProxy implements AssignedProxy {
     if (this.containerDomains().join() !== domains) this.#components.domainsChanged()
   }
 
-  #sources(): readonly RouteSource[] {
-    return [...sourcesOfServices(this.#assignment?.services ?? []), ...this.#containerSources()]
+  #origins(): readonly RouteOrigin[] {
+    return [...originsOfServices(this.#assignment?.services ?? []), ...this.#containerOrigins()]
   }
 
-  #containerSources(): readonly RouteSource[] {
+  #containerOrigins(): readonly RouteOrigin[] {
     const settings = settingsOf(this.#assignment?.services ?? [])
-    return [...this.#containers.values()].map((container) => container.sourceWith(settings))
+    return [...this.#containers.values()].map((container) => container.originWith(settings))
+  }
+
+  #toServers(route: Route): ReturnType<typeof toServers> {
+    return toServers(this.#endpointsOf(route), route.balancer?.port ?? 0)
+  }
+
+  #findServers(route: Route): Servers {
+    return unlessMalformed(() => this.#toServers(route)) ?? this.#keepServers(route)
+  }
+
+  /** Returns those of the route's current servers that still belong to it. */
+  #keepServers({ id, targets, balancer }: Route): Servers {
+    const { servers = [], onOverlays = new Set<string>() } = this.#haproxy.serversOf(id) ?? {}
+    if (balancer !== undefined && balancer.servers.length > 0) return { servers, onOverlays }
+    const addresses = new Set(this.#endpointsOfTargets(targets).map(({ address }) => address))
+    return { servers: servers.filter((server) => addresses.has(server.replace(/:\d+$/, ''))), onOverlays }
   }
 
   #endpointsOf({ targets, balancer }: Route): readonly HttpEndpoint[] {
@@ -364,6 +394,10 @@ export class HttpProxy implements AssignedProxy {
         this.#outsideHosts.addressesOf(host).map((address) => ({ name: host, address, port })),
       )
     }
+    return this.#endpointsOfTargets(targets)
+  }
+
+  #endpointsOfTargets(targets: Route['targets']): readonly HttpEndpoint[] {
     return targets.flatMap(({ id }) => this.#assignment?.endpoints.get(id) ?? this.#containers.get(id)?.endpoints ?? [])
   }
 

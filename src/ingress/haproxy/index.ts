@@ -24,17 +24,18 @@ import type { Backend, DesiredProxy, DesiredRoute } from './layout.ts'
 import { toLimits, type ReachedLimit } from './limits.ts'
 import { isFree } from './ports.ts'
 import { HaproxyProcess, type ProcessListener, type RouteLoad, type ServerCounters } from './process.ts'
-import { toProfile } from './profile.ts'
 import { Quarantine } from './quarantine.ts'
 import { fingerprint, socketFile } from './syntax.ts'
 
 export type { MemoryDirectories } from './launcher.ts'
 export type { LoggedRequest, RouteLoad, ServerCounters } from './process.ts'
 
+export type Servers = Pick<DesiredRoute, 'servers' | 'onOverlays'>
+
 export interface ProxyState {
   readonly listeners: HttpListeners
   readonly importedProxies: TrustedProxies['importedProxies']
-  readonly routes: readonly Omit<DesiredRoute, 'profile'>[]
+  readonly routes: readonly DesiredRoute[]
   readonly certificates: readonly HttpCertificate[]
   readonly challenges: readonly HttpChallenge[]
   /** Whether the health address fails. */
@@ -111,6 +112,22 @@ export class Haproxy {
     })
     if (!isChanged) await this.#replace(state)
     this.#state = state
+  }
+
+  /** Changes only the servers of the routes in force. For a state that cannot be applied as a whole. */
+  async replaceServers(find: (backend: Backend) => Servers): Promise<void> {
+    const process = this.#current
+    if (process?.isConnected !== true) return
+    const { layout } = process
+    const backends = new Map(layout.backends.entries().map(([name, each]) => [name, { ...each, ...find(each) }]))
+    // A new program must not start with the old servers.
+    this.#state = undefined
+    await process.change({ ...layout, backends })
+  }
+
+  /** Returns the servers that a route has now. */
+  serversOf(routeId: string): Servers | undefined {
+    return this.#current?.layout.backends.values().find(({ route }) => route.id === routeId)
   }
 
   /** Why the HAProxy that a package manager has installed does not run. '' if it does. */
@@ -297,7 +314,7 @@ export class Haproxy {
         hasIpv6: pathExists('/proc/net/if_inet6'),
         limits: toLimits(this.#components.memoryBytes),
       },
-      routes: this.#quarantine.filter(routes.map((each) => ({ ...each, profile: toProfile(each.route) }))),
+      routes: this.#quarantine.filter(routes),
       certificates: new Map(files.filter(([file]) => file !== '')),
       challenges,
     }

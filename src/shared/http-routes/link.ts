@@ -13,7 +13,7 @@ import { badLabel, type Invalid } from './label-tree.ts'
 import type { Router } from './labels.ts'
 import { isGuard, isOpenLimit, parseUser, type Middleware } from './middlewares.ts'
 import { guardHttps, isGuarded } from './plain-routers.ts'
-import type { Route, RouteSource } from './route.ts'
+import type { LinkedSource, Route, RouteSource } from './route.ts'
 import { hostsOf, isExactHost } from './rule.ts'
 import { storedName } from './settings.ts'
 import { checkAddedHeaders, MiddlewareBudget } from './sizes.ts'
@@ -36,16 +36,22 @@ export function linkRoutes(
   dashboardDomain?: string,
   linked = sources,
 ): readonly Route[] {
-  const isBefore = (a: RouteSource, b: RouteSource): boolean =>
-    a.kind === b.kind ? a.name < b.name : KINDS.indexOf(a.kind) < KINDS.indexOf(b.kind)
-  const ordered = sources.toSorted((a, b) => (isBefore(a, b) ? -1 : 1))
-  const linker = new Linker(ordered, new HostClaims(sources, dashboardDomain ? [dashboardDomain] : []))
+  const linker = new Linker(sources, dashboardDomain)
   const chosen = new Set(linked)
-  const declared = ordered.filter((source) => chosen.has(source)).flatMap((source) => linker.routes(source))
-  const routes = guardHttps(declared, linker.copiesForHttps)
-  const byRule = Map.groupBy(routes, ({ router }) => `${router.name} ${router.rule}`)
-  return [...byRule.values().flatMap(mergeReplicas), ...linker.internalRoutes.values()]
+  return combineRoutes(linker.sources.filter((source) => chosen.has(source)).map((source) => linker.link(source)))
 }
+
+/** @param linked in the order of `Linker.sources` */
+export function combineRoutes(linked: readonly LinkedSource[]): readonly Route[] {
+  const declared = linked.flatMap(({ routes }) => routes)
+  const copies = linked.flatMap(({ copiesForHttps }) => copiesForHttps)
+  const byRule = Map.groupBy(guardHttps(declared, copies), ({ router }) => `${router.name} ${router.rule}`)
+  const internal = new Map(linked.flatMap(({ internalRoutes }) => internalRoutes).map((route) => [route.id, route]))
+  return [...byRule.values().flatMap(mergeReplicas), ...internal.values()]
+}
+
+const isBefore = (a: RouteSource, b: RouteSource): boolean =>
+  a.kind === b.kind ? a.name < b.name : KINDS.indexOf(a.kind) < KINDS.indexOf(b.kind)
 
 function mergeReplicas(routes: readonly Route[]): readonly Route[] {
   if (routes.length === 1) return routes
@@ -133,22 +139,24 @@ class Namespace<T extends object> {
   }
 }
 
-class Linker {
-  /** These routes match no request. The proxy uses them to fetch error pages and to call login services. */
-  readonly internalRoutes = new Map<string, Route>()
-  /** See `guardHttps`. */
-  readonly copiesForHttps: Route[] = []
-  readonly #sources: readonly RouteSource[]
+/** Use each instance for one pass over the sources. */
+export class Linker {
+  /** In the order in which they win a tie. */
+  readonly sources: readonly RouteSource[]
   readonly #imported: RouteSource | undefined
   readonly #claims: HostClaims
   readonly #balancers
   readonly #middlewares
-  /** The remaining budget of the source whose routes are being linked. */
+  // These three belong to the source whose routes are being linked.
   #budget = new MiddlewareBudget('service')
+  #internalRoutes: Route[] = []
+  #lenderIds = new Set<string>()
 
-  constructor(sources: readonly RouteSource[], claims: HostClaims) {
-    this.#claims = claims
-    this.#sources = sources
+  /** @param dashboardDomain see `linkRoutes` */
+  constructor(unordered: readonly RouteSource[], dashboardDomain: string | undefined) {
+    const sources = unordered.toSorted((a, b) => (isBefore(a, b) ? -1 : 1))
+    this.#claims = new HostClaims(unordered, dashboardDomain ? [dashboardDomain] : [])
+    this.sources = sources
     this.#imported = sources.find(({ kind }) => kind === 'file')
     this.#balancers = new Namespace('service', sources, (source) => source.declarations.balancers)
     this.#middlewares = new Namespace('middleware', sources, (source) => source.declarations.middlewares)
@@ -157,9 +165,11 @@ class Linker {
   /**
    * Nobody knows which requests a guard with an invalid rule is meant for. So the routes that it may cover are closed.
    */
-  routes(source: RouteSource): readonly Route[] {
+  link(source: RouteSource): LinkedSource {
     const { routers, unreadable } = source.declarations
     this.#budget = new MiddlewareBudget(source.kind)
+    this.#internalRoutes = []
+    this.#lenderIds = new Set()
     const lostGuards = unreadable.filter((router) => this.#mayGuard(source, router))
     const routes = routers.map((declared) => {
       const router = this.#claims.restrict(source, declared)
@@ -168,13 +178,16 @@ class Linker {
       const problem = `it would get the requests of the protected router ${guard.name}, whose rule is invalid`
       return this.#route(source, { ...router, problem })
     })
-    for (const { router, problem } of routes.filter(isGuarded)) {
-      const { overHttps, name } = router
-      if (overHttps === undefined) continue
-      const copy = { ...router, ...overHttps, name: `${name}.https`, problem: problem || overHttps.problem }
-      this.copiesForHttps.push(this.#route(source, { ...copy, schemes: ['https'] }))
-    }
-    return routes
+    const copiesForHttps = listHttpsCopies(routes).map((router) => this.#route(source, router))
+    return { routes, copiesForHttps, internalRoutes: this.#internalRoutes, lenderIds: this.#lenderIds }
+  }
+
+  /** Returns routes that refuse all requests for the source's rules. It resolves no names. */
+  close(source: RouteSource, problem: string): LinkedSource {
+    const routers = source.declarations.routers.map((router) => ({ ...this.#claims.restrict(source, router), problem }))
+    const routes = routers.map((router) => toBareRoute(source, router))
+    const copiesForHttps = listHttpsCopies(routes).map((router) => toBareRoute(source, router))
+    return { routes, copiesForHttps, internalRoutes: [], lenderIds: new Set() }
   }
 
   #mayGuard(source: RouteSource, router: Router): boolean {
@@ -182,8 +195,7 @@ class Linker {
   }
 
   #route(source: RouteSource, router: Router): Route {
-    const id = routeId(source, router.name)
-    const bare = { id, source, router, middlewares: [], balancer: undefined, targets: [], problem: router.problem }
+    const bare = toBareRoute(source, router)
     if (router.problem !== '') return bare
     try {
       const seen: string[] = []
@@ -211,6 +223,7 @@ class Linker {
     if (seen.push(name) > MIDDLEWARE_LIMIT)
       throw badLabel(`the router has more than ${MIDDLEWARE_LIMIT} middlewares, or the chain ${name} includes itself`)
     const { value, owner } = this.#middlewares.find(from, name)
+    this.#lenderIds.add(owner.id)
     return value.flatMap((entry) => {
       if (typeof entry === 'string') return this.#expand(owner, entry, seen)
       this.#budget.spend(entry)
@@ -227,12 +240,12 @@ class Linker {
   /** Finds a balancer and the sources whose tasks it means. An imported URL may name a service of the cluster. */
   #destination(from: RouteSource, name: string) {
     const { value, owner, owners } = this.#balancers.find(from, name)
-    const inside = value.servers.filter(({ host }) => !isOutside(host, this.#sources))
+    const inside = value.servers.filter(({ host }) => !isOutside(host, this.sources))
     if (inside.length === 0) return { balancer: value, owner, targets: owners }
     if (inside.length < value.servers.length || inside.some(({ port }) => port !== value.port))
       throw badLabel(`the servers of the service ${name} must all be outside the cluster, or all have the same port`)
     const balancer = { ...value, servers: [], transport: { ...value.transport, verifies: false } }
-    return { balancer, owner, targets: inside.flatMap(({ host }) => findHost(host, owner, this.#sources)) }
+    return { balancer, owner, targets: inside.flatMap(({ host }) => findHost(host, owner, this.sources)) }
   }
 
   #pageRoute(from: RouteSource, name: string): string {
@@ -258,7 +271,7 @@ class Linker {
     }
     // Labels cannot name an external server. Otherwise any user who may deploy a service could reach the network of
     // every node.
-    if (from.kind === 'file' && isOutside(host, this.#sources)) {
+    if (from.kind === 'file' && isOutside(host, this.sources)) {
       const outside = {
         ...balancer,
         servers: [{ host, port }],
@@ -266,7 +279,7 @@ class Linker {
       }
       return this.#internalRoute(from, `${scheme}.${host}.${port}.login`, outside, [from])
     }
-    const logins = findHost(host, from, this.#sources)
+    const logins = findHost(host, from, this.sources)
     return this.#internalRoute(logins[0], `${scheme}.${port}.login`, balancer, logins)
   }
 
@@ -276,9 +289,23 @@ class Linker {
   #internalRoute(source: RouteSource, name: string, balancer: Balancer, targets: readonly RouteSource[]): string {
     const id = routeId(source, name)
     const router = { ...MATCHES_NOTHING, name }
-    this.internalRoutes.set(id, { id, source, router, middlewares: [], balancer, targets, problem: '' })
+    this.#internalRoutes.push({ id, source, router, middlewares: [], balancer, targets, problem: '' })
     return id
   }
+}
+
+function toBareRoute(source: RouteSource, router: Router): Route {
+  const id = routeId(source, router.name)
+  return { id, source, router, middlewares: [], balancer: undefined, targets: [], problem: router.problem }
+}
+
+/** Returns a router for HTTPS for each guarded route that has only HTTP. */
+function listHttpsCopies(routes: readonly Route[]): readonly Router[] {
+  return routes.filter(isGuarded).flatMap(({ router, problem }) => {
+    const { overHttps, name } = router
+    if (overHttps === undefined) return []
+    return { ...router, ...overHttps, name: `${name}.https`, problem: problem || overHttps.problem, schemes: ['https'] }
+  })
 }
 
 /** Is false if the router has the guard's middlewares too, or if the invalid rule clearly names only other hosts. */
@@ -291,7 +318,7 @@ function mayCover(guard: Router, { terms, middlewares }: Router): boolean {
 
 type LoginServer = Extract<Middleware, { kind: 'forwardAuth' }>['server']
 
-const MATCHES_NOTHING: Omit<Router, 'name'> = {
+export const MATCHES_NOTHING: Omit<Router, 'name'> = {
   rule: '',
   terms: [],
   priority: 0,

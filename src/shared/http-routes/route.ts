@@ -1,6 +1,7 @@
 /** The input and the result of `linkRoutes`. */
 import type { Balancer } from './balancers.ts'
 import type { StackMember } from './hosts.ts'
+import type { Labels } from './label-tree.ts'
 import type { Declarations, Router } from './labels.ts'
 import type { Middleware } from './middlewares.ts'
 
@@ -20,6 +21,25 @@ export interface RouteSource extends StackMember {
    * Set only for a deployer's service: the hosts granted to it by name, and the stacks that may share its other hosts.
    */
   readonly grants?: { readonly hosts: readonly string[]; readonly stacks: readonly string[] } | undefined
+}
+
+/** A source before its labels are read. */
+export interface RouteOrigin {
+  readonly facts: Omit<RouteSource, 'declarations'>
+  readonly labels: Labels
+  /** Returns the same object each time. */
+  read(): RouteSource
+}
+
+/** The routes of one source, before they are combined with those of the others. */
+export interface LinkedSource {
+  readonly routes: readonly Route[]
+  /** See `guardHttps`. */
+  readonly copiesForHttps: readonly Route[]
+  /** These routes match no request. The proxy uses them to fetch error pages and to call login services. */
+  readonly internalRoutes: readonly Route[]
+  /** The sources that declare the middlewares of the routes. */
+  readonly lenderIds: ReadonlySet<string>
 }
 
 export interface Route {
