@@ -2,17 +2,21 @@
  * Enforces the leases of this node's volumes with kernel timers. When a lease expires, the kernel drops the packets of
  * the volume's containers.
  */
+import { Bulkhead } from '../../shared/base/bulkhead.ts'
 import { failedPrecondition, messageOf } from '../../shared/base/errors.ts'
+import { isBug } from '../../shared/base/faults.ts'
 import { newLocalId } from '../../shared/base/ids.ts'
 import { SerialQueue } from '../../shared/base/lifecycle.ts'
 import type { FenceChange } from '../../overlay/contract.ts'
 import type { ReplicationComponents } from './contract.ts'
-import type { HeldVolume, Holdings } from './holdings.ts'
+import { toFaultObject, type HeldVolume, type Holdings } from './holdings.ts'
 import { isInTime, planFence, renewalPeriodMs } from '../../shared/replication/index.ts'
 
 export const ESCAPES_FENCE =
   'a container on the network of the host or of another container, or with CAP_NET_ADMIN, cannot be paused for a ' +
   'failover: give the volume the option failover=manual'
+
+const PART = 'fencing of volumes'
 
 /** Setting a fence is retried, because on a busy machine its timer may start too late to expire with the lease. */
 const ADMISSION_TRIES = 5
@@ -43,11 +47,18 @@ export class Fences {
   readonly #holdings: Holdings
   readonly #fences = new Map<string, Fence>()
   readonly #passes = new SerialQueue()
+  readonly #bulkhead: Bulkhead
   #waiting: Promise<void> | undefined
 
   constructor(components: ReplicationComponents, holdings: Holdings) {
     this.#components = components
     this.#holdings = holdings
+    this.#bulkhead = new Bulkhead(components, { part: PART, retry: () => void this.enforce() })
+  }
+
+  /** The kernel's timers keep running. */
+  stop(): void {
+    this.#bulkhead.clear()
   }
 
   /** Updates all fences to the current lease deadlines. Never rejects, because the next renewal retries. */
@@ -55,7 +66,9 @@ export class Fences {
     this.#waiting ??= this.#passes.run(async () => {
       this.#waiting = undefined
       await this.#pass().catch((error: unknown) => {
-        this.#components.logger.warn({ error: messageOf(error) }, 'cannot give leases to the kernel')
+        const { faults, logger } = this.#components
+        if (isBug(error)) faults.record({ part: PART }, error)
+        else logger.warn({ error: messageOf(error) }, 'cannot give leases to the kernel')
       })
     })
     return this.#waiting
@@ -73,6 +86,7 @@ export class Fences {
     for (let tries = 0; tries < ADMISSION_TRIES; tries += 1) {
       await this.enforce()
       const deadlineMs = Math.min(...holdings.map(({ member }) => member.deadlineMs()))
+      if (holdings.some(({ id }) => this.#bulkhead.hasFailed(id))) break
       if ((this.#fences.get(containerId)?.untilMs ?? Number.NaN) <= deadlineMs) return
     }
     throw failedPrecondition('no-fence', 'cannot give the lease of its replicated volume to the kernel')
@@ -80,18 +94,19 @@ export class Fences {
 
   async #pass(): Promise<void> {
     const desired = new Map<string, DesiredFence>()
+    const pass = this.#bulkhead.beginPass()
     const volumes = this.#holdings.owned().flatMap((holding) => {
-      const { member } = holding
-      const referrers = this.#holdings.findData(holding)?.referrers
-      return referrers
-        ? [{ holding, member, referrers, version: member.record.version, deadlineMs: member.deadlineMs() }]
-        : []
+      const described = pass.attempt(toFaultObject(holding), () => this.#describe(holding))
+      if (described !== undefined) return described
+      // The volume counts as one without a lease, so that no other volume of its containers extends their fences.
+      for (const id of this.#components.disk.find(holding.name)?.referrers ?? [])
+        desired.set(id, { deadlineMs: -Infinity, stepMs: 0 })
+      return []
     })
-    for (const { member, referrers, deadlineMs } of volumes)
-      for (const id of referrers) {
-        const stepMs = renewalPeriodMs(member.record.terms?.leaseMs ?? 0) / 2
+    pass.end()
+    for (const { referrers, deadlineMs, stepMs } of volumes)
+      for (const id of referrers)
         if (deadlineMs <= (desired.get(id)?.deadlineMs ?? Infinity)) desired.set(id, { deadlineMs, stepMs })
-      }
     const unfenced = await this.#findUnfenced(desired)
     const connected = new Map([...desired].filter(([id]) => this.#components.plane.sandbox(id) !== undefined))
     for (const id of this.#fences.keys()) if (!connected.has(id)) this.#fences.delete(id)
@@ -102,6 +117,16 @@ export class Fences {
       holding.fenceProblem = escapes ? ESCAPES_FENCE : (fences.find(({ refusal }) => refusal)?.refusal ?? '')
       if (!escapes && fences.every(({ untilMs }) => untilMs <= deadlineMs)) member.markEnforced(version)
     }
+    this.#components.faults.clear({ part: PART })
+  }
+
+  /** Returns nothing if the node lacks the volume's data. */
+  #describe(holding: HeldVolume) {
+    const { member } = holding
+    const referrers = this.#holdings.findData(holding)?.referrers
+    if (referrers === undefined) return []
+    const stepMs = renewalPeriodMs(member.record.terms?.leaseMs ?? 0) / 2
+    return [{ holding, member, referrers, stepMs, version: member.record.version, deadlineMs: member.deadlineMs() }]
   }
 
   /** Returns the running containers that cannot be fenced. They were started before their volume needed a lease. */

@@ -3,6 +3,7 @@ import type { Replication } from '../../../proto/gen/objects.ts'
 import type { Renewal } from '../../../proto/gen/replication.ts'
 import { writeDurably } from '../../shared/base/durable-file.ts'
 import { messageOf } from '../../shared/base/errors.ts'
+import type { FaultObject } from '../../shared/base/faults.ts'
 import { newLocalId } from '../../shared/base/ids.ts'
 import { SerialQueue } from '../../shared/base/lifecycle.ts'
 import type { LiveVolume } from '../../runtime/volume/index.ts'
@@ -32,6 +33,8 @@ export interface HeldVolume {
   /** The reason why this node cannot send or receive the volume's snapshots; '' if there is no problem. */
   problem: string
 }
+
+export const toFaultObject = ({ id }: Pick<HeldVolume, 'id'>): FaultObject => ({ type: 'volume', id })
 
 interface StateFile {
   readonly nodeId: string

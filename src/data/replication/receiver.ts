@@ -8,10 +8,11 @@ import {
   resourceExhausted,
   EssaimError,
 } from '../../shared/base/errors.ts'
+import { isBug } from '../../shared/base/faults.ts'
 import { KeyedQueue, whenSettled } from '../../shared/base/lifecycle.ts'
 import type { StreamContext, RequestOf } from '../../shared/peer/index.ts'
 import type { ReplicationComponents } from './contract.ts'
-import type { HeldVolume, Holdings } from './holdings.ts'
+import { toFaultObject, type HeldVolume, type Holdings } from './holdings.ts'
 import type { PromiseGiven, Receipt, SnapshotOffer } from '../../shared/peer/calls/replication.ts'
 import type { Pool } from './pool.ts'
 import { parseSnapshotName, planReplicaPruning } from '../../shared/replication/index.ts'
@@ -53,7 +54,7 @@ export class Receiver {
   ): Promise<readonly (PromiseGiven | null)[]> {
     const { holdings, snapshots } = this.#parts
     const nowMs = this.#components.clock.monotonicMs()
-    const replies = requests.map((request) => {
+    const prepare = (request: RequestOf<'replication.promise'>[number]) => {
       const { volumeId } = request
       const member = holdings.get(volumeId)?.member
       if (member?.accepts(senderId, request.epoch, nowMs) !== true) return undefined
@@ -61,9 +62,28 @@ export class Receiver {
       const old = planReplicaPruning(snapshots.list(volumeId), request.snapshot)
       if (old.length > 0) this.#inBackground(volumeId, () => snapshots.delete(volumeId, old))
       return () => ({ ...reply(), snapshots: snapshots.list(volumeId).filter((name) => !old.includes(name)) })
-    })
+    }
+    const replies = requests.map((request) => this.#attempt(request.volumeId, () => prepare(request)))
     await holdings.save()
-    return replies.map((reply) => reply?.() ?? null)
+    return requests.map(({ volumeId }, index) => {
+      const reply = replies[index]
+      return (reply && this.#attempt(volumeId, reply)) ?? null
+    })
+  }
+
+  /** A bug costs only this volume its promise. The owner asks again with each renewal. */
+  #attempt<T>(id: string, work: () => T): T | undefined {
+    const { faults } = this.#components
+    const site = { part: 'promise of a replica', object: toFaultObject({ id }) }
+    try {
+      const result = work()
+      faults.clear(site)
+      return result
+    } catch (error) {
+      if (!isBug(error)) throw error
+      faults.note(site, error)
+      return undefined
+    }
   }
 
   /**

@@ -1,9 +1,10 @@
 /** Decides when the volumes that this node owns are sent to their replicas. */
 import { EssaimError, failedPrecondition, messageOf, permissionDenied, unavailable } from '../../shared/base/errors.ts'
+import { isBug } from '../../shared/base/faults.ts'
 import type { RequestOf } from '../../shared/peer/index.ts'
 import type { ReplicationComponents } from './contract.ts'
 import { createLimits, GroupSender, type Moment, type SenderParts } from './group-sender.ts'
-import type { HeldVolume } from './holdings.ts'
+import { toFaultObject, type HeldVolume } from './holdings.ts'
 
 /** The interval between calls of `tick`. A group runs at the nearest tick, so up to half an interval early. */
 export const TICK_MS = 1_000
@@ -118,6 +119,7 @@ export class Sender {
     if (isPassing(error)) return
     const problem = error === undefined ? '' : `changes are not copied: ${messageOf(error)}`
     for (const holding of group.volumes) {
+      if (isBug(error)) this.#components.faults.note({ part: 'replication', object: toFaultObject(holding) }, error)
       if (problem !== '' && problem !== holding.problem)
         this.#components.logger.error({ volume: holding.name, error: messageOf(error) }, 'cannot take a snapshot')
       holding.problem = problem

@@ -62,13 +62,15 @@ export class ReplicationSession {
     this.#isStopped = true
     this.#timer?.clear()
     await Promise.all([this.leases.stop(), this.sender.stop()])
+    this.#fences.stop()
     await this.holdings.save()
   }
 
   /** Reacts to a change of the volumes that this node holds. The timer runs only while the node holds a volume. */
   #follow(obsolete: readonly string[]): void {
     if (this.#isStopped) return
-    this.sender.regroup()
+    // The leases must be renewed even if no changes can be sent.
+    void this.#components.faults.attempt({ part: 'grouping of replicated volumes' }, () => this.sender.regroup())
     for (const volumeId of obsolete) this.receiver.discard(volumeId)
     if (this.holdings.all().length > 0) this.#timer ??= this.#components.clock.every(TICK_MS, () => this.#tick())
     else {
@@ -78,7 +80,7 @@ export class ReplicationSession {
   }
 
   #tick(): void {
-    this.sender.tick()
+    void this.#components.faults.attempt({ part: 'schedule of replication' }, () => this.sender.tick())
     if (this.#pool.isOpen) this.leases.probeIfLagging()
     if (this.#isProviding || !this.#pool.isOpen) return
     this.#isProviding = true
