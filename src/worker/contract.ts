@@ -25,8 +25,12 @@ export interface ExecutorContext {
   /** Returns the facts about this node that templates use. */
   node(): { readonly id: string; readonly hostname: string; readonly os: string; readonly architecture: string }
   assigned(): AssignedItems
-  /** Resolves when the kernel has the network state of all assignments so far. */
-  networkSettled(signal: AbortSignal): Promise<void>
+  /**
+   * Resolves when the kernel has the network state of all assignments so far.
+   *
+   * @throws unavailable `network-failed`
+   */
+  networkSettled(signal: AbortSignal, task: Task): Promise<void>
 }
 
 export interface WorkerComponents {

@@ -6,12 +6,13 @@ import {
   type Node,
   type NodeDescription,
   type Task,
-  type TaskStatus,
+  TaskStatus,
   type NodeCondition,
 } from '../../proto/gen/objects.ts'
 import { bestEffort } from '../shared/base/best-effort.ts'
 import { type Timer, endsWithin } from '../shared/base/clock.ts'
 import { messageOf } from '../shared/base/errors.ts'
+import { isBug, type FaultSite } from '../shared/base/faults.ts'
 import { findBlockingCondition } from '../shared/causes/conditions.ts'
 import { Agent } from './agent/agent.ts'
 import { connectDispatcher } from './agent/connection.ts'
@@ -28,6 +29,7 @@ import { explainUnreachable, listHostnames, type UnreachableNode } from './netwo
 import { ShutdownReporter } from './shutdown.ts'
 import { AgentStore, type KeptState } from './state/agent-store.ts'
 import { AssignmentSet, type AssignedItems } from './state/assignment-set.ts'
+import { AssignmentWriter } from './state/assignment-writer.ts'
 import { StatusKeeper } from './state/status-keeper.ts'
 import { AttachmentTasks } from './tasks/attachment.ts'
 import { FaultGuard } from './tasks/node-faults.ts'
@@ -44,6 +46,9 @@ const PROBLEM_DELAY_MS = 5_000
 /** Pause between attempts to write the agent's database, for example while the disk is full. */
 const STORE_RETRY_MS = 5_000
 
+const RECEIPT: FaultSite = { part: 'handling of assignments' }
+const RECOVERY: FaultSite = { part: 'recovery of assignments' }
+
 export function createWorker(components: WorkerComponents, options: WorkerOptions): NodeWorker {
   return new TaskWorker(components, options)
 }
@@ -52,6 +57,7 @@ class TaskWorker implements NodeWorker {
   readonly #components: WorkerComponents
   readonly #options: WorkerOptions
   readonly #store: AgentStore
+  readonly #writer: AssignmentWriter
   readonly #dependencies = new DependencyStore()
   readonly #network: NetworkSync
   readonly #leaderAbsence: LeaderAbsence
@@ -76,6 +82,8 @@ class TaskWorker implements NodeWorker {
   #sessionId = ''
   /** False until a manager has sent all assignments. Those from the disk lack the HTTP items. */
   #hasAllItems = false
+  /** True while the assignments lack stored items that could not be decoded. */
+  #isIncomplete = false
 
   constructor(components: WorkerComponents, options: WorkerOptions) {
     this.#components = components
@@ -84,7 +92,7 @@ class TaskWorker implements NodeWorker {
     this.#store = new AgentStore(components.overrides?.database ?? join(options.dataRoot, 'worker'))
     this.#network = new NetworkSync(
       components.plane,
-      components.clock,
+      components,
       Math.floor(components.clock.monotonicMs()),
       (sequence) => void this.#programmed(sequence),
       () => {
@@ -94,7 +102,15 @@ class TaskWorker implements NodeWorker {
     )
     this.#leaderAbsence = new LeaderAbsence(components.clock, () => this.#reroute())
     this.#reporter = new StatusReporter(components.clock, options.statusMergeMs ?? DEFAULT_STATUS_MERGE_MS)
-    const { clock, logger } = components
+    const { clock, logger, faults } = components
+    this.#writer = new AssignmentWriter({
+      clock,
+      faults,
+      nodeId: options.nodeId,
+      store: this.#store,
+      assignments: () => this.#set,
+      keep: (write) => this.#keep(write),
+    })
     this.#keeper = new StatusKeeper(clock, (statuses) => void this.#keep(this.#store.writeStatuses(statuses)))
     const executor = components.executor({
       clock,
@@ -106,13 +122,14 @@ class TaskWorker implements NodeWorker {
         architecture: this.#description?.platform?.architecture ?? '',
       }),
       assigned: () => this.#set.items,
-      networkSettled: (signal) => this.#network.settled(signal),
+      networkSettled: (signal, task) => this.#network.settled(signal, task),
     })
     this.#volumes = this.#createVolumes()
     this.#tasks = new TaskSet(
       {
         clock,
         logger,
+        faults,
         nodeId: options.nodeId,
         guard: this.#createGuard(),
         report: (id, status) => this.#report(id, status),
@@ -120,7 +137,7 @@ class TaskWorker implements NodeWorker {
         hasManager: () => this.#sessionId !== '',
         bootId: () => this.#description?.bootId,
         mayStart: (signal) => this.#gate.pass(signal),
-        networkSettled: (signal) => this.#network.settled(signal),
+        networkSettled: (signal, task) => this.#network.settled(signal, task),
         attachments: this.#attachments,
       },
       this.#volumes ? withGate(executor, this.#volumes, clock) : executor,
@@ -142,13 +159,13 @@ class TaskWorker implements NodeWorker {
   }
 
   #createVolumes(): NodeVolumes | undefined {
-    const { volumes, clock, logger } = this.#components
+    const { volumes, clock, logger, faults } = this.#components
     const assigned = () => ({
       volumes: this.#set.items.volumes,
       storeIndex: this.#set.seenStoreIndex,
       confirmed: this.#hasAllItems,
     })
-    return volumes && new NodeVolumes({ ...volumes, nodeId: this.#options.nodeId, clock, logger, assigned })
+    return volumes && new NodeVolumes({ ...volumes, nodeId: this.#options.nodeId, clock, logger, faults, assigned })
   }
 
   #featureContext(): FeatureContext {
@@ -194,7 +211,11 @@ class TaskWorker implements NodeWorker {
   #resume(kept: KeptState): void {
     this.#dependencies.replace(new Map(), kept.items.configs)
     this.#dependencies.authWithheld(kept.withoutAuth)
-    if (kept.items.networks.size > 0) this.#network.apply(this.#set.items, this.#networkFacts(), 0, true)
+    for (const error of kept.errors) this.#components.faults.record(RECOVERY, error)
+    // The plane would delete whatever an incomplete state lacks. It has its own copy of the last one.
+    this.#isIncomplete = kept.errors.length > 0
+    if (kept.items.networks.size > 0 && !this.#isIncomplete)
+      this.#network.apply(this.#set.items, this.#networkFacts(), 0, true)
     for (const task of kept.items.tasks.values()) this.#tasks.put(task, kept.statuses.get(task.id))
   }
 
@@ -223,7 +244,11 @@ class TaskWorker implements NodeWorker {
         roundTripChanged: () => this.#describeSoon(0),
         seenStoreIndex: () => this.#set.seenStoreIndex,
         sessionStarted: (welcome) => this.#sessionStarted(welcome),
-        assigned: (frame) => this.#assigned(frame),
+        assigned: (frame) =>
+          this.#assigned(frame).catch((error: unknown) => {
+            if (isBug(error)) this.#components.faults.record(RECEIPT, error)
+            throw error
+          }),
         nodeChanged: (node) => {
           this.#node = node
         },
@@ -249,6 +274,7 @@ class TaskWorker implements NodeWorker {
     await this.#tasks.close()
     await this.#volumes?.stop()
     this.#network.close()
+    this.#writer.stop()
     this.#keeper.flush()
     this.#storeRetry?.clear()
     this.#describing?.clear()
@@ -374,6 +400,7 @@ class TaskWorker implements NodeWorker {
     await this.#tasks.removeAll()
     await this.#volumes?.leave()
     this.#network.leave()
+    this.#writer.stop()
     this.#keeper.flush()
     await this.#store.remove()
   }
@@ -415,10 +442,12 @@ class TaskWorker implements NodeWorker {
     const items = this.#set.items
     const sessionId = this.#sessionId
     this.#hasAllItems = true
+    this.#isIncomplete = false
+    this.#components.faults.clear(RECOVERY)
     this.#dependencies.replace(items.secrets, items.configs)
     this.#tell((feature) => feature.assigned?.(taken.changes))
     // Continue even if the disk is full: removing tasks may free space.
-    await this.#unlessHung(this.#keep(this.#store.writeChanges(items, taken.changes, this.#set.seenStoreIndex)))
+    await this.#unlessHung(this.#writer.write(taken.changes))
     this.#network.apply(this.#routedItems(), this.#networkFacts(), frame.sequence, taken.networkChanged)
     for (const { kind, key, removed } of taken.changes) {
       if (kind !== 'tasks') continue
@@ -440,6 +469,7 @@ class TaskWorker implements NodeWorker {
         this.#components.logger.warn({ error: messageOf(error) }, 'cannot list the leftovers of old tasks')
       })
     }
+    this.#components.faults.clear(RECEIPT)
     return true
   }
 
@@ -454,6 +484,8 @@ class TaskWorker implements NodeWorker {
   }
 
   #report(taskId: string, status: TaskStatus): void {
+    // Statuses are sent and stored in batches. One that cannot be encoded must fail here, where it fails alone.
+    TaskStatus.encode(status)
     const task = this.#set.items.tasks.get(taskId)
     const isOnItsWay = status.state < TaskState.RUNNING && status.state < (task?.desiredState ?? 0)
     // The phase of a process directs traffic.
@@ -496,7 +528,7 @@ class TaskWorker implements NodeWorker {
   }
 
   #reroute(): void {
-    if (this.#set.items.endpoints.size === 0) return
+    if (this.#set.items.endpoints.size === 0 || this.#isIncomplete) return
     this.#network.apply(this.#routedItems(), this.#networkFacts(), 0, true)
     this.#tell((feature) => feature.routingChanged?.())
   }

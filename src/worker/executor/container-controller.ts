@@ -112,7 +112,7 @@ export interface ControllerComponents {
   volumes(): ReadonlyMap<string, Volume>
   dependenciesOf(task: Task, signal: AbortSignal): Promise<TaskDependencies>
   registryAuthKnown(taskId: string, signal: AbortSignal): Promise<void>
-  networkSettled(signal: AbortSignal): Promise<void>
+  networkSettled(signal: AbortSignal, task: Task): Promise<void>
   /** Returns the nodes that may have the image, as far as known now. */
   peers(reference: string): readonly BlobSource[]
 }
@@ -190,7 +190,7 @@ class ContainerController {
     const [dependencies] = await Promise.all([
       this.#components.dependenciesOf(task, signal),
       ...imagesOf(task).map((image) => this.#fetchImage(task, image, signal)),
-      this.#components.networkSettled(signal),
+      this.#components.networkSettled(signal, task),
     ])
     return dependencies
   }
@@ -316,7 +316,7 @@ class ContainerController {
     const isLaunched = isSupervised ? toRun(container).state === 'running' : hasStarted(container)
     if (isLaunched && !this.#hasFailedStart) return
     const start = isSupervised ? await this.#describeStart(container, signal) : undefined
-    await this.#components.networkSettled(signal)
+    await this.#components.networkSettled(signal, this.#task())
     await this.#components.starts(async () => {
       signal.throwIfAborted()
       await this.#startContainer(container.Id, start)
@@ -397,7 +397,7 @@ class ContainerController {
       // `docker restart` has started it meanwhile.
       if (start && hasCode(error, 'already-running')) return
       this.#hasFailedStart = true
-      if (hasCode(error, 'database-in-use')) throw error
+      if (hasCode(error, 'database-in-use') || hasCode(error, 'network-failed')) throw error
       throw new EssaimError({
         class: 'internal',
         code: 'container-start-failed',

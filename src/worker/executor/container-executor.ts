@@ -54,7 +54,7 @@ export function containerExecutor(
       volumes: () => context.assigned().volumes,
       dependenciesOf: (task, signal) => context.dependencies.dependenciesOf(task, signal),
       registryAuthKnown: (taskId, signal) => context.dependencies.authKnown(taskId, signal),
-      networkSettled: (signal) => context.networkSettled(signal),
+      networkSettled: (signal, task) => context.networkSettled(signal, task),
       peers: (reference) => {
         const ticket = context.assigned().tickets.get(reference.split('@')[1] ?? '') ?? ''
         return components.peers?.(blobPeers(context), ticket) ?? []

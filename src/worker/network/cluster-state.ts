@@ -1,6 +1,7 @@
 /** Converts assignments to the state that the data plane and the HTTP proxy must have. Pure. */
 import { OwnName, type NodePeer, type ServiceEndpoint, type TaskEndpoint } from '../../../proto/gen/dispatcher.ts'
 import { PortProtocol, ResolutionMode, type Network, type PortConfig } from '../../../proto/gen/objects.ts'
+import type { Pass } from '../../shared/base/bulkhead.ts'
 import { memoize } from '../../shared/base/memoize.ts'
 import { networkPluginOf } from '../../shared/service-spec/plugin-names.ts'
 import type { HttpAssignment, HttpEndpoint } from '../../ingress/contract.ts'
@@ -25,11 +26,19 @@ const PROTOCOLS: Readonly<Record<number, PlaneProtocol>> = {
   [PortProtocol.SCTP]: 'sctp',
 }
 
-/** Returns the state with sequence 0. The caller sets the sequence. */
-export function clusterState(items: AssignedItems, facts: NodeNetworkFacts): ClusterNetworkState {
-  const isOverlay = ({ nodeLocal, spec }: Network): boolean => !nodeLocal && spec?.globalPlugin !== true
-  const overlays = [...items.networks.values()].filter(isOverlay)
-  const templates = [...items.networks.values()].filter((network) => !isOverlay(network) && !isPredefined(network))
+/** Returns the state with sequence 0. The caller sets the sequence. The state omits what fails in the pass. */
+export function clusterState(
+  items: AssignedItems,
+  facts: NodeNetworkFacts,
+  pass: Pick<Pass, 'attempt'>,
+): ClusterNetworkState {
+  const networks = [...items.networks.values()].flatMap(
+    (network) => pass.attempt({ type: 'network', id: network.id }, () => toDefinition(network)) ?? [],
+  )
+  const services = [...items.services.values()].flatMap(
+    (service) => pass.attempt({ type: 'service', id: service.serviceId }, () => toService(service)) ?? [],
+  )
+  const templates = networks.filter(({ driver }) => driver !== 'overlay')
   const [listeners] = items.httpListeners.values()
   const nodes = [...items.nodeAddresses.values()].map(({ addresses, ports }) => ({
     addresses,
@@ -40,14 +49,20 @@ export function clusterState(items: AssignedItems, facts: NodeNetworkFacts): Clu
     ...facts,
     ...(listeners && { proxyPorts: [listeners.httpPort, listeners.httpsPort] }),
     ...(listeners?.proxyProtocolFrom && { balancers: listeners.proxyProtocolFrom.ranges }),
-    networks: overlays.map(toOverlay),
+    networks: networks.filter(({ driver }) => driver === 'overlay'),
     overlaySubnets: [...items.overlaySubnets.values()].flatMap(({ subnets }) => subnets),
-    ...(templates.length > 0 && { templates: templates.map(template) }),
+    ...(templates.length > 0 && { templates }),
     ...(nodes.length > 0 && { nodes }),
     peers: [...items.peers.values()].map(toPeer),
-    services: [...items.services.values()].map(toService),
+    services,
     endpoints: withFallback(withLastResorts([...items.endpoints.values()])),
   }
+}
+
+/** Returns undefined for a network that every node has by itself. */
+function toDefinition(network: Network): NetworkDefinition | undefined {
+  if (!network.nodeLocal && network.spec?.globalPlugin !== true) return toOverlay(network)
+  return isPredefined(network) ? undefined : template(network)
 }
 
 // An unchanged item gives the same object again, which the data plane need not compare.
@@ -227,8 +242,13 @@ function withoutPrefixLength(address: string): string {
  * endpoints as the virtual IPs.
  *
  * @param silentNodes nodes that do not respond on the data path
+ * @param convert returns nothing for an endpoint that must be left out
  */
-export function httpAssignment(items: AssignedItems, silentNodes: ReadonlySet<string>): HttpAssignment | undefined {
+export function httpAssignment(
+  items: AssignedItems,
+  silentNodes: ReadonlySet<string>,
+  convert: (endpoint: TaskEndpoint) => readonly HttpEndpoint[] = (endpoint) => [toHttpEndpoint(endpoint)],
+): HttpAssignment | undefined {
   const [listeners] = items.httpListeners.values()
   if (listeners === undefined) return undefined
   const endpoints = new Map(items.httpServices.keys().map((id): [string, HttpEndpoint[]] => [id, []]))
@@ -236,7 +256,7 @@ export function httpAssignment(items: AssignedItems, silentNodes: ReadonlySet<st
   const onIngress = withLastResorts([...items.endpoints.values()].filter(({ networkId }) => networkId === ingress?.id))
   const isLeftOut = createLeftOutCheck(onIngress, silentNodes)
   for (const endpoint of onIngress)
-    if (endpoint.serving && !isLeftOut(endpoint)) endpoints.get(endpoint.serviceId)?.push(toHttpEndpoint(endpoint))
+    if (endpoint.serving && !isLeftOut(endpoint)) endpoints.get(endpoint.serviceId)?.push(...convert(endpoint))
   const replaced = onIngress.filter(({ isReplaced }) => isReplaced)
   return {
     listeners,
@@ -248,7 +268,7 @@ export function httpAssignment(items: AssignedItems, silentNodes: ReadonlySet<st
   }
 }
 
-const toHttpEndpoint = memoize(({ name, taskId, version, address }: TaskEndpoint): HttpEndpoint => ({
+export const toHttpEndpoint = memoize(({ name, taskId, version, address }: TaskEndpoint): HttpEndpoint => ({
   name,
   taskId,
   version,

@@ -4,14 +4,17 @@
  * States are numbered by a generation that only grows. Assignment sequences cannot be used, because they start again
  * with each session.
  */
+import type { Task } from '../../../proto/gen/objects.ts'
+import { Bulkhead } from '../../shared/base/bulkhead.ts'
 import type { Clock, Timer } from '../../shared/base/clock.ts'
+import type { Faults } from '../../shared/base/faults.ts'
 import { Waiters } from '../../shared/base/waiters.ts'
-import type { ClusterNetworkState, NetworkPlane } from '../../overlay/contract.ts'
+import { networkFailed, type ClusterNetworkState, type NetworkPlane } from '../../overlay/contract.ts'
 import type { AssignedItems } from '../state/assignment-set.ts'
 import { watchedPeers, clusterState, withoutNodes, type NodeNetworkFacts } from './cluster-state.ts'
 import { PeerWatch } from './peer-watch.ts'
 
-export type ClusterPlane = Pick<NetworkPlane, 'applyCluster' | 'onProgrammed' | 'reaches'>
+export type ClusterPlane = Pick<NetworkPlane, 'applyCluster' | 'hasFailed' | 'onProgrammed' | 'reaches'>
 
 /**
  * The more endpoints a node knows, the more often they change, and the larger is the file that each state is stored in.
@@ -35,8 +38,11 @@ export class NetworkSync {
   readonly #watch: PeerWatch
   /** The state that the managers have assigned. */
   #state: ClusterNetworkState | undefined
-  /** Assignments that are newer than `#state`, and wait for the end of `#pause`. */
-  #pending: { readonly items: AssignedItems; readonly facts: NodeNetworkFacts } | undefined
+  #assigned: { readonly items: AssignedItems; readonly facts: NodeNetworkFacts } | undefined
+  /** Whether `#assigned` is newer than `#state`, and waits for the end of `#pause`. */
+  #isPending = false
+  /** Has the networks and services that cannot be converted, and this node if the rest of the state fails. */
+  readonly #bulkhead: Bulkhead
   #pause: Timer | undefined
   #closed = false
   readonly #waiters = new Waiters()
@@ -52,13 +58,14 @@ export class NetworkSync {
    */
   constructor(
     plane: ClusterPlane,
-    clock: Clock,
+    { clock, faults }: { readonly clock: Clock; readonly faults: Faults },
     firstGeneration: number,
     onProgrammed: (sequence: number) => void,
     onSilentChanged?: () => void,
   ) {
     this.#plane = plane
     this.#clock = clock
+    this.#bulkhead = new Bulkhead({ clock, faults }, { part: 'conversion of networks', retry: () => this.#retry() })
     this.#watch = new PeerWatch(
       clock,
       (address) => plane.reaches(address),
@@ -108,7 +115,8 @@ export class NetworkSync {
    */
   apply(items: AssignedItems, facts: NodeNetworkFacts, sequence: number, changed: boolean): void {
     if (changed) {
-      this.#pending = { items, facts }
+      this.#assigned = { items, facts }
+      this.#isPending = true
       this.#addGeneration(sequence)
       if (this.#pause === undefined) this.#handOver()
       return
@@ -130,15 +138,37 @@ export class NetworkSync {
     this.#outstanding.push({ generation: this.#generation, sequence })
   }
 
+  #retry(): void {
+    // A state that is pending has a generation already.
+    if (!this.#isPending) this.#addGeneration(0)
+    this.#isPending = true
+    if (this.#pause === undefined) this.#handOver()
+  }
+
+  /** If the state as a whole fails, the plane keeps its last one, and no generation is programmed meanwhile. */
   #handOver(): void {
-    if (this.#pending !== undefined) {
-      this.#state = clusterState(this.#pending.items, this.#pending.facts)
-      this.#pending = undefined
-      this.#watch.follow(watchedPeers(this.#state))
-    }
+    if (this.#assigned === undefined) return
+    const { items, facts } = this.#assigned
+    this.#bulkhead.attempt({ type: 'node', id: facts.nodeId }, () => {
+      if (this.#isPending) this.#convert(items, facts)
+      this.#send()
+    })
+  }
+
+  #convert(items: AssignedItems, facts: NodeNetworkFacts): void {
+    const pass = this.#bulkhead.beginPass()
+    this.#state = clusterState(items, facts, pass)
+    pass.end()
+    this.#isPending = false
+    this.#watch.follow(watchedPeers(this.#state))
+  }
+
+  #send(): void {
     if (this.#state === undefined) return
     this.#startPause(Math.min(this.#state.endpoints.length * PAUSE_PER_ENDPOINT_MS, LONGEST_PAUSE_MS))
-    this.#plane.applyCluster({ ...withoutNodes(this.#state, this.#watch.silent), sequence: this.#generation })
+    const state = { ...withoutNodes(this.#state, this.#watch.silent), sequence: this.#generation }
+    const omittedIds = this.#bulkhead.listFailed().map(({ id }) => id)
+    this.#plane.applyCluster(state, omittedIds)
   }
 
   #startPause(pauseMs: number): void {
@@ -147,27 +177,42 @@ export class NetworkSync {
     if (pauseMs < SHORTEST_PAUSE_MS) return
     this.#pause = this.#clock.after(pauseMs, () => {
       this.#pause = undefined
-      if (this.#pending !== undefined) this.#handOver()
+      if (this.#isPending) this.#handOver()
     })
   }
 
-  /** Resolves when the kernel has all states that were applied so far. A task of this node waits for no pause. */
-  settled(signal: AbortSignal): Promise<void> {
-    if (this.#pending !== undefined) this.#handOver()
+  /**
+   * Resolves when the kernel has all states that were applied so far. A task of this node waits for no pause.
+   *
+   * @throws unavailable `network-failed` while a bug keeps the task's networks or its service out of the kernel
+   */
+  async settled(signal: AbortSignal, task?: Task): Promise<void> {
+    const hasFailed = (id: string): boolean => this.#bulkhead.hasFailed(id) || this.#plane.hasFailed(id)
+    const nodeId = this.#assigned?.facts.nodeId ?? ''
+    if (this.#isPending && !hasFailed(nodeId)) this.#handOver()
+    if (hasFailed(nodeId)) throw networkFailed('its networks')
     const generation = this.#generation
-    return this.#waiters.until(() => this.#programmedGeneration >= generation, signal)
+    await this.#waiters.until(() => this.#programmedGeneration >= generation, signal)
+    if (task === undefined) return
+    const failed = task.networks.find(({ networkId }) => hasFailed(networkId))?.networkId
+    const name = this.#assigned?.items.networks.get(failed ?? '')?.spec?.annotations?.name
+    if (failed !== undefined) throw networkFailed(`network ${name ?? failed}`)
+    if (hasFailed(task.serviceId)) throw networkFailed("the addresses of the task's service")
+    if (hasFailed(task.id)) throw networkFailed("the task's network")
   }
 
   /** Removes the cluster's networks, because the node leaves the cluster. */
   leave(): void {
-    this.#state = this.#pending = undefined
+    this.#state = this.#assigned = undefined
+    this.#bulkhead.clear()
     this.#watch.close()
     this.#plane.applyCluster(undefined)
   }
 
   close(): void {
     this.#closed = true
-    this.#pending = undefined
+    this.#assigned = undefined
+    this.#bulkhead.clear()
     this.#pause?.clear()
     this.#watch.close()
   }

@@ -30,6 +30,8 @@ export interface KeptState {
   readonly network: { readonly dataPathPort: number; readonly clusterId: string }
   /** Id of the node to which this state belongs. '' if nothing was stored. */
   readonly nodeId: string
+  /** The errors of the items and statuses that could not be decoded. These are missing until a manager sends them. */
+  readonly errors: readonly unknown[]
 }
 
 interface Codec {
@@ -139,20 +141,38 @@ export class AgentStore {
     return keptState(this.#db.iterator())
   }
 
-  /** Writes the changes of one assignment frame together. Resolves when they are stored. */
-  writeChanges(items: AssignedItems, changes: readonly ItemChange[], seenStoreIndex: number): Promise<void> {
+  /**
+   * Writes the changes of one assignment frame together. Resolves when they are stored.
+   *
+   * @param onError gets each change that cannot be encoded, and is therefore left out
+   */
+  writeChanges(
+    items: AssignedItems,
+    changes: readonly ItemChange[],
+    seenStoreIndex: number,
+    onError?: (change: ItemChange, error: unknown) => void,
+  ): Promise<void> {
     const operations: Operation[] = [{ type: 'put', key: 'fact:seen', value: text(String(seenStoreIndex)) }]
-    for (const { kind, key, removed } of changes) {
-      if (!isKept(kind)) continue
-      if (kind === 'tasks') operations.push(...this.#taskOperations(key, removed ? undefined : items.tasks.get(key)))
-      const value = kind === 'tasks' ? optionalTask(items.tasks.get(key)) : items[kind].get(key)
-      if (removed || value === undefined) operations.push({ type: 'del', key: `${kind}:${key}` })
-      else operations.push({ type: 'put', key: `${kind}:${key}`, value: CODECS[kind].encode(value) })
+    for (const change of changes) {
+      try {
+        operations.push(...this.#toOperations(items, change))
+      } catch (error) {
+        if (onError === undefined) throw error
+        onError(change, error)
+      }
     }
     return this.#write(
       operations,
       changes.some(({ kind }) => isKept(kind) && !UNSYNCED_KINDS.includes(kind)),
     )
+  }
+
+  #toOperations(items: AssignedItems, { kind, key, removed }: ItemChange): readonly Operation[] {
+    if (!isKept(kind)) return []
+    const others = kind === 'tasks' ? this.#taskOperations(key, removed ? undefined : items.tasks.get(key)) : []
+    const value = kind === 'tasks' ? optionalTask(items.tasks.get(key)) : items[kind].get(key)
+    if (removed || value === undefined) return [...others, { type: 'del', key: `${kind}:${key}` }]
+    return [...others, { type: 'put', key: `${kind}:${key}`, value: CODECS[kind].encode(value) }]
   }
 
   #taskOperations(taskId: string, task: Task | undefined): readonly Operation[] {
@@ -258,7 +278,8 @@ async function keptState(
   const statuses = new Map<string, TaskStatus>()
   const withoutAuth = new Set<string>()
   const facts = new Map<string, Uint8Array>()
-  for await (const [key, value] of entries) {
+  const errors: unknown[] = []
+  const decode = (key: string, value: Uint8Array): void => {
     const at = key.indexOf(':')
     const kind = key.slice(0, at)
     const id = key.slice(at + 1)
@@ -269,11 +290,19 @@ async function keptState(
     else if (kind === 'auth') withoutAuth.add(id)
     else facts.set(id, value)
   }
+  for await (const [key, value] of entries) {
+    try {
+      decode(key, value)
+    } catch (error) {
+      errors.push(error)
+    }
+  }
   const number = (name: string): number => Number(Buffer.from(facts.get(name) ?? []).toString() || '0')
   return {
     items,
     statuses,
     withoutAuth,
+    errors,
     seenStoreIndex: number('seen'),
     managers: ManagerList.decode(facts.get('managers') ?? new Uint8Array()),
     network: {

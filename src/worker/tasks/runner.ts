@@ -1,4 +1,9 @@
-/** Takes one task through its states, with the controller of an executor. */
+/**
+ * Takes one task through its states, with the controller of an executor.
+ *
+ * A bug in a step leaves the task and its container as they are, and the step is repeated. The exception is a bug that
+ * keeps a container from starting. It fails the task like any other error, so that a release can roll back.
+ */
 import {
   TaskState,
   type Task,
@@ -8,9 +13,11 @@ import {
   ProcessPhase,
 } from '../../../proto/gen/objects.ts'
 import { bestEffort } from '../../shared/base/best-effort.ts'
+import type { Bulkhead } from '../../shared/base/bulkhead.ts'
 import type { Clock, Timer } from '../../shared/base/clock.ts'
 import { sleep, sleepUnlessAborted } from '../../shared/base/clock.ts'
-import { hasCode, messageOf } from '../../shared/base/errors.ts'
+import { explainError, hasCode, internalError, messageOf } from '../../shared/base/errors.ts'
+import { findBug, type Faults, type FaultSite } from '../../shared/base/faults.ts'
 import { untilAborted } from '../../shared/base/lifecycle.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import { isHeldBack } from '../../shared/service-spec/databases.ts'
@@ -35,6 +42,9 @@ import { Supervisor } from './supervisor.ts'
 export interface RunnerComponents {
   readonly clock: Clock
   readonly logger: Logger
+  readonly faults: Faults
+  /** Calls `retry` of a runner that has failed. */
+  readonly bulkhead: Pick<Bulkhead, 'fail' | 'forget'>
   readonly nodeId: string
   readonly guard?: FaultGuard | undefined
   controller(task: () => Task): TaskController
@@ -46,6 +56,8 @@ export interface RunnerComponents {
   bootId?(): string | undefined
   /** Resolves when a task may start. See `StartGate`. */
   mayStart(signal: AbortSignal): Promise<void>
+  /** See `ExecutorContext`. */
+  networkSettled(signal: AbortSignal, task: Task): Promise<void>
 }
 
 /**
@@ -62,6 +74,11 @@ const CONFIRM_RETRY_MS = 2_000
 
 /** A process that does not exit even after SIGKILL may wait for a device, which can recover. */
 const HALT_RETRY_MS = 2_000
+
+/** A repeated step has succeeded if it runs this long. It may last as long as the container. */
+const RECOVERY_MS = 2_000
+
+const NETWORK_POLL_MS = 1_000
 
 export class TaskRunner {
   readonly #components: RunnerComponents
@@ -86,6 +103,7 @@ export class TaskRunner {
   #wake: (() => void) | undefined
   #loop: Promise<void> | undefined
   #confirmTimer: Timer | undefined
+  #recoveryTimer: Timer | undefined
 
   /** @param kept the last status from an earlier process */
   constructor(components: RunnerComponents, task: Task, kept: TaskStatus | undefined) {
@@ -93,7 +111,7 @@ export class TaskRunner {
     this.#task = task
     this.#status = newest(task.status, kept)
     this.#controller = components.controller(() => this.#task)
-    this.#reports = new ReportLimit(components.clock, () => components.report(task.id, this.#status))
+    this.#reports = new ReportLimit(components.clock, () => this.#report())
     this.#replica = new Replica({
       clock: components.clock,
       closed: this.#closed.signal,
@@ -129,8 +147,41 @@ export class TaskRunner {
   }
 
   start(): void {
-    this.#loop ??= this.#run()
+    this.#loop ??= this.#runUntilClosed()
     void this.#maybeConfirm()
+  }
+
+  /** Repeats whatever may have failed because of a bug. */
+  retry(): void {
+    const { clock, bulkhead } = this.#components
+    if (this.#closed.signal.aborted || this.#recoveryTimer !== undefined) return
+    this.#recoveryTimer = clock.after(RECOVERY_MS, () => {
+      this.#recoveryTimer = undefined
+      bulkhead.forget(this.#task.id)
+    })
+    if (isOutdated(this.#task.status, this.#status)) this.#reports.request()
+    this.#wake?.()
+    void this.#maybeConfirm()
+  }
+
+  #fail(error: unknown): void {
+    this.#recoveryTimer?.clear()
+    this.#recoveryTimer = undefined
+    this.#components.bulkhead.fail({ type: 'task', id: this.#task.id }, findBug(error) ?? error)
+  }
+
+  /** Handles an error after which the work goes on, or is repeated anyway. */
+  #warn(error: unknown, message: string, level: 'warn' | 'debug' = 'warn'): void {
+    if (findBug(error)) this.#fail(error)
+    else this.#components.logger[level]({ taskId: this.#task.id, error: messageOf(error) }, message)
+  }
+
+  #report(): void {
+    try {
+      this.#components.report(this.#task.id, this.#status)
+    } catch (error) {
+      this.#fail(error)
+    }
   }
 
   /** Applies a newer version of the task. A changed desired state also interrupts a running step. */
@@ -170,15 +221,16 @@ export class TaskRunner {
 
   /** Tells a release that the task is alive. The release waits for that, or for the report of the task's end. */
   async #maybeConfirm(): Promise<void> {
-    const { id, needsConfirmation, status } = this.#task
+    await this.#confirm().catch((error: unknown) => this.#fail(error))
+  }
+
+  async #confirm(): Promise<void> {
+    const { needsConfirmation, status } = this.#task
     // A restart discards the confirmation, and the managers do not send the status again.
     const isStored = status?.isConfirmed === true && compareStatuses(status, this.#status) >= 0
     if (needsConfirmation !== true || isStored) return
     const isAlive = await this.#controller.isAlive?.().catch((error: unknown) => {
-      this.#components.logger.warn(
-        { taskId: id, error: messageOf(error) },
-        'container of a task could not be inspected',
-      )
+      this.#warn(error, 'container of a task could not be inspected')
       return false
     })
     if (this.#status.state !== TaskState.RUNNING || this.#closed.signal.aborted) return
@@ -209,6 +261,7 @@ export class TaskRunner {
     this.#closed.abort(new Error('the worker is stopping'))
     this.#operation?.abort(this.#closed.signal.reason)
     this.#confirmTimer?.clear()
+    this.#recoveryTimer?.clear()
     this.#wake?.()
     await this.#loop
     this.#reports.flush()
@@ -222,10 +275,7 @@ export class TaskRunner {
     try {
       if (wasRunning) await this.#controller.shutdown(never)
     } catch (error) {
-      this.#components.logger.warn(
-        { taskId: this.#task.id, error: messageOf(error) },
-        'task could not be stopped before its removal',
-      )
+      this.#warn(error, 'task could not be stopped before its removal')
     }
     for (const pauseMs of [0, ...REMOVE_PAUSES_MS]) {
       if (pauseMs > 0) await sleep(this.#components.clock, pauseMs)
@@ -233,13 +283,30 @@ export class TaskRunner {
         await this.#controller.remove()
         return true
       } catch (error) {
-        this.#components.logger.warn(
-          { taskId: this.#task.id, error: messageOf(error) },
-          'container of a task could not be removed',
-        )
+        this.#warn(error, 'container of a task could not be removed')
       }
     }
     return false
+  }
+
+  async #runUntilClosed(): Promise<void> {
+    while (!this.#closed.signal.aborted) {
+      try {
+        await this.#run()
+      } catch (error) {
+        this.#step = 'idle'
+        this.#fail(error)
+        await this.#untilWoken()
+      }
+    }
+  }
+
+  async #untilWoken(): Promise<void> {
+    if (this.#closed.signal.aborted) return
+    await new Promise<void>((resolve) => {
+      this.#wake = resolve
+    })
+    this.#wake = undefined
   }
 
   async #run(): Promise<void> {
@@ -248,12 +315,8 @@ export class TaskRunner {
     while (!closed.aborted) {
       const step = this.#takeNextStep()
       this.#step = step.kind
-      if (step.kind === 'idle') {
-        await new Promise<void>((resolve) => {
-          this.#wake = resolve
-        })
-        this.#wake = undefined
-      } else if (step.kind === 'advance') this.#advance({ state: step.state, message: step.message, error: '' })
+      if (step.kind === 'idle') await this.#untilWoken()
+      else if (step.kind === 'advance') this.#advance({ state: step.state, message: step.message, error: '' })
       else if (step.kind === 'halt') await this.#halt()
       else await this.#operate(step.kind)
     }
@@ -275,7 +338,7 @@ export class TaskRunner {
 
   /** Ends the process of a stopped replica, and confirms the stop. An error must not end the task, so this retries. */
   async #halt(): Promise<void> {
-    const { clock, logger } = this.#components
+    const { clock } = this.#components
     const stopId = this.#task.stop?.id ?? ''
     this.#haltedId = stopId
     this.#operation = new AbortController()
@@ -292,7 +355,8 @@ export class TaskRunner {
       this.#advance({ state, message: 'stopped', error: '', process }, facts)
     } catch (error) {
       this.#haltedId = undefined
-      if (!signal.aborted) logger.warn({ taskId: this.#task.id, error: messageOf(error) }, 'cannot stop a replica yet')
+      if (findBug(error)) throw error
+      if (!signal.aborted) this.#warn(error, 'cannot stop a replica yet')
       await sleepUnlessAborted(clock, HALT_RETRY_MS, signal)
     } finally {
       this.#operation = undefined
@@ -328,6 +392,7 @@ export class TaskRunner {
     } catch (error) {
       // The step was interrupted. The desired state decides what follows.
       if (operation.signal.aborted) return
+      if (findBug(error)) throw error
       outcome = afterFailure(this.#status.state, this.#task.desiredState, error)
       if (this.#task.startsAsInCompose === true) outcome = withCleanExit(outcome)
       this.#components.logger.debug({ taskId: this.#task.id, step: kind, error: messageOf(error) }, 'task failed')
@@ -367,14 +432,44 @@ export class TaskRunner {
   }
 
   /** Prepares or starts the task. While its node cannot do that, the task waits, and its status says why. */
-  #runGuarded(kind: 'prepare' | 'start', signal: AbortSignal, needsManager = true): Promise<void> {
-    const step = (): Promise<void> =>
+  async #runGuarded(kind: 'prepare' | 'start', signal: AbortSignal, needsManager = true): Promise<void> {
+    const { guard, faults } = this.#components
+    const act = (): Promise<void> =>
       kind === 'start' ? this.#start(signal, needsManager) : this.#controller.prepare(signal)
+    const step = (): Promise<void> => this.#withNetworks(act, signal)
     const explain = (error: string): void => {
       const { state, message } = this.#status
       this.#advance({ state, message, error, cause: error === '' ? undefined : { code: 'node-fault' } })
     }
-    return this.#components.guard?.run(this.#task, step, explain, signal) ?? step()
+    try {
+      await (guard?.run(this.#task, step, explain, signal) ?? step())
+      if (kind === 'start') faults.clear(toStartSite(this.#task))
+    } catch (error) {
+      const bug = findBug(error)
+      if (bug === undefined || (await this.#controller.isAlive?.()) === true) throw error
+      faults.note(toStartSite(this.#task), bug)
+      throw internalError('start-fault', `cannot ${kind} the task, because of a bug in Essaim: ${messageOf(bug)}`)
+    }
+  }
+
+  /** Repeats a step that a failed network has refused, once that network works. The task's status says why it waits. */
+  async #withNetworks(step: () => Promise<void>, signal: AbortSignal): Promise<void> {
+    const explain = (error: string): void => {
+      const { state, message } = this.#status
+      if (error !== this.#status.error)
+        this.#advance({ state, message, error, cause: error === '' ? undefined : { code: 'other' } })
+    }
+    for (let hasWaited = false; ; hasWaited = true) {
+      try {
+        if (hasWaited) await this.#components.networkSettled(signal, this.#task).then(() => explain(''))
+        await step()
+        return
+      } catch (error) {
+        if (!hasCode(error, 'network-failed')) throw error
+        explain(explainError(error))
+      }
+      await sleep(this.#components.clock, NETWORK_POLL_MS, signal)
+    }
   }
 
   /** The managers replace a task that has ended, so its container must not keep running. */
@@ -415,10 +510,7 @@ export class TaskRunner {
     try {
       facts = await this.#controller.facts()
     } catch (error) {
-      this.#components.logger.debug(
-        { taskId: this.#task.id, error: messageOf(error) },
-        'container of a task could not be inspected',
-      )
+      this.#warn(error, 'container of a task could not be inspected', 'debug')
     }
     this.#advance(outcome, facts)
   }
@@ -459,6 +551,14 @@ export class TaskRunner {
   #nextRevision(): number {
     const known = [this.#status, this.#task.status].map((status) => status?.process?.revision ?? 0)
     return Math.max(Math.max(...known) + 1, Math.floor(this.#components.clock.wallMs()))
+  }
+}
+
+/** The fault belongs to the service, because each failed task is replaced by another one. */
+function toStartSite({ id, serviceId }: Task): FaultSite {
+  return {
+    part: 'start of a task',
+    object: serviceId === '' ? { type: 'task', id } : { type: 'service', id: serviceId },
   }
 }
 

@@ -8,6 +8,7 @@ import { ProcessPhase, ProcessStatus, StoredTaskCause, TaskState, type Task } fr
 import { bestEffort } from '../../shared/base/best-effort.ts'
 import { sleep, type Clock } from '../../shared/base/clock.ts'
 import { hasCode, messageOf } from '../../shared/base/errors.ts'
+import { findBug } from '../../shared/base/faults.ts'
 import { untilAborted, whenSettled } from '../../shared/base/lifecycle.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import { Waiters } from '../../shared/base/waiters.ts'
@@ -66,7 +67,7 @@ export class Supervisor {
 
   /**
    * Resolves with the outcome that ends the task. An abort leaves the container as it is.
-   * @throws the error of the container's first start; the signal's reason
+   * @throws the error of the container's first start; a bug; the signal's reason
    */
   async run(signal: AbortSignal): Promise<Outcome> {
     const { clock, runs } = this.#components
@@ -104,7 +105,7 @@ export class Supervisor {
       this.#hasSeenProcess = true
       return undefined
     } catch (error) {
-      if (signal.aborted || !isRestart) throw error
+      if (signal.aborted || !isRestart || findBug(error)) throw error
       // The obstacle may pass, as a missing lease does, and a new task would lack the container's files.
       return { outcome: afterFailure(TaskState.STARTING, TaskState.RUNNING, error), ranMs: 0 }
     }
@@ -149,6 +150,7 @@ export class Supervisor {
         isSettled = this.#process.phase === ProcessPhase.READY
       } catch (error) {
         signal.throwIfAborted()
+        if (findBug(error)) throw error
         // A container must not be stopped because the node could not look at it.
         if (!hasCode(error, 'task-exited'))
           logger.warn(

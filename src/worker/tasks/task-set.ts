@@ -1,7 +1,9 @@
 /** Manages the runners of all tasks on this node. */
 import { TaskState, type Task, type TaskStatus } from '../../../proto/gen/objects.ts'
+import { Bulkhead } from '../../shared/base/bulkhead.ts'
 import type { Timer } from '../../shared/base/clock.ts'
 import { messageOf } from '../../shared/base/errors.ts'
+import { isBug } from '../../shared/base/faults.ts'
 import type { Executor } from '../executor/contract.ts'
 import type { AttachmentTasks } from './attachment.ts'
 import { TaskRunner, type RunnerComponents } from './runner.ts'
@@ -16,22 +18,24 @@ export class TaskSet {
   readonly #removals = new Map<string, Promise<void>>()
   /** Tasks whose containers could not be removed yet. */
   readonly #retries = new Map<string, Timer>()
+  /** The newest versions of the tasks for which `put` has failed. Their containers stay as they are. */
+  readonly #unapplied = new Map<string, { readonly task: Task; readonly kept: TaskStatus | undefined }>()
+  readonly #bulkhead: Bulkhead
   #leftoversRemoved = false
   #running = true
 
   constructor(
-    components: Omit<RunnerComponents, 'controller'> & {
-      readonly attachments: AttachmentTasks
-      networkSettled(signal: AbortSignal): Promise<void>
-    },
+    components: Omit<RunnerComponents, 'controller' | 'bulkhead'> & { readonly attachments: AttachmentTasks },
     executor: Executor,
   ) {
+    this.#bulkhead = new Bulkhead(components, { part: 'task runner', retry: ({ id }) => this.#retry(id) })
     this.#components = {
       ...components,
+      bulkhead: this.#bulkhead,
       controller: (task) =>
         task().spec?.runtime?.$case === 'container'
           ? executor.controller(task)
-          : components.attachments.controller(task().id, (signal) => components.networkSettled(signal)),
+          : components.attachments.controller(task().id, (signal) => components.networkSettled(signal, task())),
     }
     this.#executor = executor
   }
@@ -47,6 +51,24 @@ export class TaskSet {
   /** Adds a new task or updates a known one. */
   put(task: Task, kept?: TaskStatus): void {
     if (!this.#running) return
+    const earlier = this.#unapplied.get(task.id)
+    const status = kept ?? earlier?.kept
+    try {
+      this.#apply(task, status)
+      if (this.#unapplied.delete(task.id)) this.#bulkhead.forget(task.id)
+    } catch (error) {
+      this.#unapplied.set(task.id, { task, kept: status })
+      this.#bulkhead.fail({ type: 'task', id: task.id }, error)
+    }
+  }
+
+  #retry(taskId: string): void {
+    const unapplied = this.#unapplied.get(taskId)
+    this.#runners.get(taskId)?.retry()
+    if (unapplied !== undefined) this.put(unapplied.task)
+  }
+
+  #apply(task: Task, kept: TaskStatus | undefined): void {
     const known = this.#runners.get(task.id)
     if (known !== undefined) {
       known.update(task)
@@ -61,16 +83,24 @@ export class TaskSet {
   /** Ends the task if it runs, and removes its container. */
   drop(taskId: string): void {
     const runner = this.#runners.get(taskId)
-    if (runner === undefined) return
+    const wasUnapplied = this.#unapplied.delete(taskId)
+    if (runner === undefined) {
+      // An earlier process may have started its container.
+      if (wasUnapplied) this.#track(taskId, this.#removeContainers(taskId))
+      return
+    }
     this.#runners.delete(taskId)
+    const removal = runner.remove().then((isRemoved) => {
+      if (isRemoved) this.#bulkhead.forget(taskId)
+      else this.#retryLater(taskId)
+    })
+    this.#track(taskId, removal)
+  }
+
+  #track(taskId: string, removal: Promise<void>): void {
     this.#removals.set(
       taskId,
-      runner
-        .remove()
-        .then((isRemoved) => {
-          if (!isRemoved) this.#retryLater(taskId)
-        })
-        .finally(() => this.#removals.delete(taskId)),
+      removal.finally(() => this.#removals.delete(taskId)),
     )
   }
 
@@ -83,10 +113,16 @@ export class TaskSet {
 
   async #removeLeftover(taskId: string): Promise<void> {
     this.#retries.delete(taskId)
-    if (!this.#running || this.#runners.has(taskId) || this.#removals.has(taskId)) return
+    const isAssigned = this.#runners.has(taskId) || this.#unapplied.has(taskId)
+    if (this.#running && !isAssigned && !this.#removals.has(taskId)) await this.#removeContainers(taskId)
+  }
+
+  async #removeContainers(taskId: string): Promise<void> {
     try {
       await this.#executor.removeLeftover(taskId)
+      this.#bulkhead.forget(taskId)
     } catch (error) {
+      if (this.#running && isBug(error)) this.#bulkhead.fail({ type: 'task', id: taskId }, error)
       this.#components.logger.warn({ taskId, error: messageOf(error) }, 'cannot remove the leftovers of an old task')
       this.#retryLater(taskId)
     }
@@ -105,7 +141,10 @@ export class TaskSet {
 
   /** Returns the number of tasks that have not ended. */
   liveCount(): number {
-    let count = 0
+    let count = this.#unapplied
+      .keys()
+      .filter((taskId) => !this.#runners.has(taskId))
+      .toArray().length
     for (const runner of this.#runners.values()) if (runner.status.state < TaskState.COMPLETE) count += 1
     return count
   }
@@ -113,8 +152,9 @@ export class TaskSet {
   /** Ends all tasks and removes their containers. */
   async removeAll(): Promise<void> {
     this.#running = false
-    for (const taskId of [...this.#runners.keys()]) this.drop(taskId)
+    for (const taskId of [...this.#runners.keys(), ...this.#unapplied.keys()]) this.drop(taskId)
     await Promise.all(this.#removals.values())
+    this.#bulkhead.clear()
   }
 
   /** Stops managing the tasks. Their containers keep running. */
@@ -122,5 +162,6 @@ export class TaskSet {
     this.#running = false
     for (const timer of this.#retries.values()) timer.clear()
     await Promise.all([...this.#runners.values()].map((runner) => runner.close()))
+    this.#bulkhead.clear()
   }
 }

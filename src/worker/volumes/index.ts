@@ -7,8 +7,10 @@
  */
 import type { Task, Volume } from '../../../proto/gen/objects.ts'
 import type { VolumeReport } from '../../../proto/gen/volumes.ts'
+import { Bulkhead, type Pass } from '../../shared/base/bulkhead.ts'
 import type { Clock, Timer } from '../../shared/base/clock.ts'
 import { hasCode, messageOf } from '../../shared/base/errors.ts'
+import { isBug, type FaultObject, type Faults } from '../../shared/base/faults.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import { ReconcileLoop } from '../../shared/base/reconcile-loop.ts'
 import { MAX_REPORT_ITEMS } from '../../shared/volumes/volume-limits.ts'
@@ -29,6 +31,7 @@ export interface NodeVolumesComponents extends VolumeComponents {
   readonly nodeId: string
   readonly clock: Clock
   readonly logger: Logger
+  readonly faults: Faults
   /** `confirmed` is false while the volumes are those that an earlier process has stored. */
   assigned(): {
     readonly volumes: ReadonlyMap<string, Volume>
@@ -44,6 +47,8 @@ export class NodeVolumes implements VolumeAccess {
   readonly #disk: ReconcileLoop
   readonly #reports: ReconcileLoop
   readonly #measures: ReconcileLoop
+  readonly #diskFaults: Bulkhead
+  readonly #reportFaults: Bulkhead
   /** The volumes of tasks that are starting. */
   readonly #holds = new Set<readonly Volume[]>()
   /** The last failure to lock a volume, by its name. */
@@ -60,6 +65,8 @@ export class NodeVolumes implements VolumeAccess {
     this.#components = components
     this.#jobs = new VolumeJobs({ ...components, changed: () => this.kick() })
     this.#sizes = new VolumeSizes(components.disk, components.clock)
+    this.#diskFaults = new Bulkhead(components, { part: 'update of volumes', retry: () => this.#disk.kick() })
+    this.#reportFaults = new Bulkhead(components, { part: 'report of volumes', retry: () => this.#reports.kick() })
     const loop = (part: string, failed: string, round: (signal: AbortSignal) => Promise<void>): ReconcileLoop =>
       new ReconcileLoop(components, { part, failed, round })
     this.#disk = loop('update of volumes', "cannot update the node's volumes; retrying", () => this.#reconcile())
@@ -85,6 +92,8 @@ export class NodeVolumes implements VolumeAccess {
     this.#unsubscribe?.()
     await Promise.all([this.#disk.stop(), this.#reports.stop(), this.#measures.stop()])
     this.#retry?.clear()
+    this.#diskFaults.clear()
+    this.#reportFaults.clear()
     await this.#jobs.stop()
   }
 
@@ -145,7 +154,7 @@ export class NodeVolumes implements VolumeAccess {
   }
 
   /** Returns undefined until a manager has sent the assignments. */
-  #view(): VolumeView | undefined {
+  #view(pass: Pass): VolumeView | undefined {
     const { nodeId, disk } = this.#components
     const { volumes, storeIndex, confirmed } = this.#components.assigned()
     if (!confirmed) return undefined
@@ -158,8 +167,21 @@ export class NodeVolumes implements VolumeAccess {
       removed: disk.removed(),
       isUnknown: ({ name, dataId }) => disk.isQuarantined(name) || disk.isQuarantined(dataId),
       fingerprint: (volume) => this.#sizes.fingerprint(volume),
+      attempt: (volume, work) => pass.attempt(this.#toFaultObject(volume), work),
       isInUse: ({ name, isMounted }) =>
         isMounted || this.#holds.values().some((held) => held.some((volume) => volume.name === name)),
+    }
+  }
+
+  /** Data that the cluster does not know appears under its name or its data id. */
+  #toFaultObject(subject: Volume | LiveVolume | DiskStep): FaultObject {
+    if ('id' in subject) return { type: 'volume', id: subject.id }
+    if ('volume' in subject) return { type: 'volume', id: subject.volume.id }
+    const key = 'name' in subject ? subject.name : subject.dataId
+    const { volumes } = this.#components.assigned()
+    return {
+      type: 'volume',
+      id: volumes.values().find(({ name, dataId }) => name === key || dataId === key)?.id ?? key,
     }
   }
 
@@ -169,13 +191,13 @@ export class NodeVolumes implements VolumeAccess {
   async #reconcile(): Promise<void> {
     const { disk } = this.#components
     const errors: unknown[] = []
-    const attempt = (work: Promise<void>): Promise<unknown> => work.catch((error: unknown) => errors.push(error))
     const assigned = [...this.#components.assigned().volumes.values()]
     const inUse = assigned.filter(({ needed, operation }) => needed || operation !== undefined)
     disk.protect(inUse.map(({ name, dataId }) => ({ name, dataId })))
-    await attempt(disk.identify())
+    await disk.identify().catch((error: unknown) => errors.push(error))
     const tried = new Set<string>()
-    for (let view = this.#view(); view !== undefined; view = this.#view()) {
+    const pass = this.#diskFaults.beginPass()
+    for (let view = this.#view(pass); view !== undefined; view = this.#view(pass)) {
       this.#jobs.follow(view.assigned)
       const { staged } = view
       const isBusy = (step: DiskStep): boolean =>
@@ -183,18 +205,22 @@ export class NodeVolumes implements VolumeAccess {
       const step = planDisk(view).find((each) => !tried.has(JSON.stringify(each)) && !isBusy(each))
       if (step === undefined) break
       tried.add(JSON.stringify(step))
-      await attempt(this.#apply(step))
+      await this.#apply(step).catch((error: unknown) => {
+        if (isBug(error)) pass.fail(this.#toFaultObject(step), error)
+        else errors.push(error)
+      })
       this.#announceChange()
       // A task starts when its volume is reported. It must not wait for a hundred other volumes.
       this.#reports.kick()
     }
+    pass.end()
     const { volumes } = this.#components.assigned()
     for (const id of this.#uncreated.keys()) if (volumes.get(id)?.dataId !== '') this.#uncreated.delete(id)
     this.#reports.kick()
     if (errors.length > 0) throw errors[0]
   }
 
-  #apply(step: DiskStep): Promise<void> {
+  async #apply(step: DiskStep): Promise<void> {
     const { disk } = this.#components
     switch (step.type) {
       case 'create':
@@ -254,7 +280,8 @@ export class NodeVolumes implements VolumeAccess {
 
   async #report(signal: AbortSignal): Promise<void> {
     await this.#classifyContainers()
-    const view = this.#view()
+    const pass = this.#reportFaults.beginPass()
+    const view = this.#view(pass)
     if (view === undefined) return
     const facts = {
       sizeOf: (volume: LiveVolume) => this.#sizes.of(volume),
@@ -266,14 +293,15 @@ export class NodeVolumes implements VolumeAccess {
       },
     }
     const operations = [...listLocked(view, facts), ...this.#jobs.reports(view.assigned)]
+    const all = {
+      operations,
+      absent: listAbsent(view, facts),
+      found: listFound(view, facts),
+      storeIndex: view.storeIndex,
+    }
+    pass.end()
     const { clock, logger } = this.#components
     try {
-      const all = {
-        operations,
-        absent: listAbsent(view, facts),
-        found: listFound(view, facts),
-        storeIndex: view.storeIndex,
-      }
       for (const report of split(all)) await this.#components.report(report, signal)
     } catch (error) {
       // This is normal without a leader.

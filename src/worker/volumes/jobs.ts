@@ -3,6 +3,7 @@ import { OperationPhase, type Volume, type VolumeOperation } from '../../../prot
 import type { OperationReport } from '../../../proto/gen/volumes.ts'
 import { sleep, type Clock } from '../../shared/base/clock.ts'
 import { dataLoss, hasClass, messageOf, notImplemented } from '../../shared/base/errors.ts'
+import { isBug, type Faults } from '../../shared/base/faults.ts'
 import { KeyedQueue } from '../../shared/base/lifecycle.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import type { StagedVolume } from '../../runtime/volume/index.ts'
@@ -23,6 +24,7 @@ export interface JobComponents extends Pick<VolumeComponents, 'disk' | 'extensio
   readonly nodeId: string
   readonly clock: Clock
   readonly logger: Logger
+  readonly faults: Faults
   /** Called when a job has news, and when it has ended. */
   changed(): void
 }
@@ -95,7 +97,7 @@ export class VolumeJobs {
   }
 
   async #runWithRetries(job: Job, volume: Volume, operation: VolumeOperation): Promise<string> {
-    const { clock, logger } = this.#components
+    const { clock, logger, faults } = this.#components
     const { signal } = job.abort
     for (let attempt = 0; ; attempt += 1) {
       const startMs = clock.monotonicMs()
@@ -103,6 +105,9 @@ export class VolumeJobs {
         return await this.#run(job, volume, operation)
       } catch (error) {
         signal.throwIfAborted()
+        // The failure undoes the operation, so that the volume's tasks can start again.
+        if (isBug(error))
+          faults.note({ part: 'operation on a volume', object: { type: 'volume', id: volume.id } }, error)
         // A copy of many hours may lose its connection several times.
         if (clock.monotonicMs() - startMs > 10 * 60_000) attempt = 0
         const pauseMs = hasClass(error, 'unavailable') ? RETRY_PAUSES_MS[attempt] : undefined

@@ -19,6 +19,8 @@ export interface VolumeView {
   isInUse(volume: LiveVolume): boolean
   /** Returns the fingerprint that its files had when they were last measured. */
   fingerprint(volume: LiveVolume): number | undefined
+  /** Returns undefined if the work on the volume throws. The node then changes and reports nothing about it. */
+  attempt<T>(volume: Volume | LiveVolume, work: () => T): T | undefined
 }
 
 export type DiskStep =
@@ -37,7 +39,7 @@ export function planDisk(view: VolumeView): readonly DiskStep[] {
     assigned.flatMap(({ operation }) => (operation?.nodeId === view.nodeId ? operation.id : [])),
   )
   return [
-    ...assigned.flatMap((volume) => stepFor(view, volume) ?? []),
+    ...assigned.flatMap((volume) => view.attempt(volume, () => stepFor(view, volume)) ?? []),
     ...staged
       .filter(({ dataId, operationId }) => !current.has(dataId) && !operations.has(operationId))
       .map(({ dataId }): DiskStep => ({ type: 'discard', dataId })),
@@ -106,11 +108,19 @@ export interface VolumeFacts {
   lockFailure(volume: LiveVolume, operationId: string): string
 }
 
+function collect<Each extends Volume | LiveVolume, Item>(
+  view: VolumeView,
+  volumes: readonly Each[],
+  list: (volume: Each) => Item | readonly Item[],
+): readonly Item[] {
+  return volumes.flatMap((volume) => view.attempt(volume, () => list(volume)) ?? [])
+}
+
 /** Returns the volumes on the disk about which the store is wrong or silent. */
 export function listFound(view: VolumeView, facts: VolumeFacts): readonly FoundVolume[] {
   const owned = new Map(view.assigned.filter(({ nodeId }) => nodeId === view.nodeId).map((each) => [each.dataId, each]))
   const former = new Set(view.assigned.flatMap((volume) => formerHere(view, volume)))
-  return [...view.live.values()].flatMap((live) => {
+  return collect(view, [...view.live.values()], (live) => {
     const { name, secret, driver, labels, dataId, generation } = live
     const found = {
       name,
@@ -142,7 +152,7 @@ const formerHere = (view: VolumeView, { former }: Volume): readonly string[] =>
 
 /** Returns the data that the store expects on this node, and that is not here. */
 export function listAbsent(view: VolumeView, facts: VolumeFacts): readonly AbsentVolume[] {
-  return view.assigned.flatMap((volume) => {
+  return collect(view, view.assigned, (volume) => {
     if (view.isUnknown(volume)) return []
     const volumeId = volume.id
     const isHere = (dataId: string): boolean =>
@@ -169,7 +179,7 @@ export function listAbsent(view: VolumeView, facts: VolumeFacts): readonly Absen
 
 /** Returns the owner's responses for operations that wait until nothing can write to their volumes. */
 export function listLocked(view: VolumeView, facts: VolumeFacts): readonly OperationReport[] {
-  return view.assigned.flatMap(({ id: volumeId, name, nodeId, dataId, operation }) => {
+  return collect(view, view.assigned, ({ id: volumeId, name, nodeId, dataId, operation }) => {
     const live = view.live.get(name)
     if (nodeId !== view.nodeId || live?.dataId !== dataId) return []
     if (operation?.phase !== OperationPhase.STOPPING || operation.done) return []

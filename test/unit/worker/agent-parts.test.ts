@@ -11,6 +11,7 @@ import { AssignmentSet } from '../../../src/worker/state/assignment-set.ts'
 import { assignedTask } from '../../kit/manager-group.ts'
 import { FakePlane } from '../../kit/fake-plane.ts'
 import { ManualClock, settle } from '../../kit/manual-clock.ts'
+import { createBasics } from '../../kit/basics.ts'
 
 const managers = ['a', 'b', 'c'].map((address) => ({ nodeId: address, address }))
 const status = (state: TaskState): TaskStatus => TaskStatus.fromPartial({ state })
@@ -142,7 +143,7 @@ test('a sequence counts as programmed when the kernel has its last state', async
   const plane = new FakePlane()
   plane.immediate = false
   const seen: number[] = []
-  const driver = new NetworkSync(plane, new ManualClock(), 100, (sequence) => void seen.push(sequence))
+  const driver = new NetworkSync(plane, createBasics(), 100, (sequence) => void seen.push(sequence))
   const facts = { nodeId: 'w1', dataPathPort: 4789, dataPathAddress: '192.0.2.1' }
   const items = new AssignmentSet().items
   driver.apply(items, facts, 1, true)
@@ -166,7 +167,7 @@ test('changes of a large network are merged, unless a task of the node waits for
   const plane = new FakePlane()
   const clock = new ManualClock()
   const seen: number[] = []
-  const driver = new NetworkSync(plane, clock, 0, (sequence) => void seen.push(sequence))
+  const driver = new NetworkSync(plane, createBasics(clock), 0, (sequence) => void seen.push(sequence))
   const facts = { nodeId: 'w1', dataPathPort: 4789, dataPathAddress: '' }
   const change = (sequence: number): void => {
     const endpoints = new Map(Array.from({ length: 2_000 + sequence }, (_, at) => [`${at}`, TaskEndpoint.create()]))
@@ -191,7 +192,7 @@ test('sequences of an earlier session are not reported to the next', () => {
   const plane = new FakePlane()
   plane.immediate = false
   const seen: number[] = []
-  const driver = new NetworkSync(plane, new ManualClock(), 0, (sequence) => void seen.push(sequence))
+  const driver = new NetworkSync(plane, createBasics(), 0, (sequence) => void seen.push(sequence))
   const facts = { nodeId: 'w1', dataPathPort: 4789, dataPathAddress: '' }
   const items = new AssignmentSet().items
   driver.apply(items, facts, 50, true)

@@ -2,10 +2,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Task, TaskState } from '../../../proto/gen/objects.ts'
-import { silentLogger } from '../../../src/shared/base/logger.ts'
 import type { TaskController } from '../../../src/worker/executor/contract.ts'
 import { TaskRunner } from '../../../src/worker/tasks/runner.ts'
-import { ManualClock, settle } from '../../kit/manual-clock.ts'
+import { createBasics } from '../../kit/basics.ts'
+import { settle } from '../../kit/manual-clock.ts'
 
 /** Runs a task whose container cannot be watched, and returns the stops and reported states in their order. */
 async function runFrom(state: TaskState): Promise<readonly unknown[]> {
@@ -17,8 +17,9 @@ async function runFrom(state: TaskState): Promise<readonly unknown[]> {
   }
   const runner = new TaskRunner(
     {
-      clock: new ManualClock(),
-      logger: silentLogger,
+      ...createBasics(),
+      bulkhead: { fail: () => assert.fail(), forget: () => undefined },
+      networkSettled: () => Promise.resolve(),
       nodeId: 'node',
       controller: () => controller as TaskController,
       report: (_, status) => events.push(status.state),

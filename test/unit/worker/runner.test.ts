@@ -1,12 +1,12 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { TaskState, type Task, type TaskStatus } from '../../../proto/gen/objects.ts'
-import { silentLogger } from '../../../src/shared/base/logger.ts'
 import { AttachmentTasks } from '../../../src/worker/tasks/attachment.ts'
 import { TaskSet } from '../../../src/worker/tasks/task-set.ts'
 import { FakeExecutor, type FakeBehaviour } from '../../kit/fake-executor.ts'
 import { ManualClock, settle } from '../../kit/manual-clock.ts'
 import { assignedTask } from '../../kit/manager-group.ts'
+import { createBasics } from '../../kit/basics.ts'
 
 const S = TaskState
 
@@ -23,8 +23,7 @@ function setUp(
   const executor = new FakeExecutor(behaviour)
   const tasks = new TaskSet(
     {
-      clock,
-      logger: silentLogger,
+      ...createBasics(clock),
       nodeId: 'w1',
       mayStart: () => Promise.resolve(),
       store: () => Promise.resolve(),
@@ -140,11 +139,10 @@ test('unassigned containers are removed once, after the first complete set', asy
   await settle()
   const other = new TaskSet(
     {
-      clock: new ManualClock(),
+      ...createBasics(),
       mayStart: () => Promise.resolve(),
       store: () => Promise.resolve(),
       hasManager: () => true,
-      logger: silentLogger,
       nodeId: 'w1',
       report: () => undefined,
       attachments: new AttachmentTasks(),

@@ -7,6 +7,7 @@ import { silentLogger } from '../../../src/shared/base/logger.ts'
 import { seededRandom } from '../../../src/shared/base/random.ts'
 import { VolumeJobs } from '../../../src/worker/volumes/jobs.ts'
 import { SimVolumeDisk } from '../../sim/volume-disk.ts'
+import { createBasics } from '../../kit/basics.ts'
 
 test('a node that restarts with an old assignment reports its sealed volume, and transfers nothing into it', async () => {
   const disk = new SimVolumeDisk(seededRandom(1)).open(async (action) => action())
@@ -23,6 +24,7 @@ test('a node that restarts with an old assignment reports its sealed volume, and
       nodeId: 'target',
       clock: systemClock(),
       logger: silentLogger,
+      faults: createBasics().faults,
       changed: () => ended.resolve(undefined),
     })
     const volumes = [Volume.fromPartial({ id: 'v', name: 'data', operation: { id: 'move', nodeId: 'target', phase } })]

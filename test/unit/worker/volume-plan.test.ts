@@ -19,7 +19,14 @@ function createView(stored: Parameters<typeof Volume.fromPartial>[0], onDisk: Pa
   const volume = Volume.fromPartial({ id: 'v', name: 'db', nodeId: 'a', dataId: 'data', ...stored })
   const live = { name: 'db', dataId: 'data', isMounted: false, generation: 0, fingerprint: 7, ...onDisk } as LiveVolume
   const disk = { live: new Map([['db', live]]), staged: [], removed: [], isInUse: () => false, fingerprint: () => 7 }
-  return { nodeId: 'a', assigned: [volume], storeIndex: 1, isUnknown: () => false, ...disk }
+  return {
+    nodeId: 'a',
+    assigned: [volume],
+    storeIndex: 1,
+    isUnknown: () => false,
+    attempt: (_, work) => work(),
+    ...disk,
+  }
 }
 
 test('a generation rises only for changed files, and only when the store has the one before', () => {
