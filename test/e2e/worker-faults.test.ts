@@ -51,8 +51,16 @@ const POINTS = {
     object: 'containment?.stack',
   },
   restorePoint: { file: 'src/data/points/orders.ts', after: /async beforeStart\(.*\{/ },
-  secondServer: { file: 'src/engine/lifecycle/databases.ts', after: /async admit\(.*\{/ },
-  lease: { file: 'src/data/replication/replicator.ts', after: /async beforeStart\(.*\{/ },
+  secondServer: {
+    file: 'src/engine/lifecycle/databases.ts',
+    after: /async admit\(.*\{/,
+    object: 'container.facts.task?.stack',
+  },
+  lease: {
+    file: 'src/data/replication/replicator.ts',
+    after: /async beforeStart\(.*\{/,
+    object: 'String(this.#components.disk.live().some(({ referrers }) => referrers.includes(containerId)))',
+  },
 }
 type Point = keyof typeof POINTS
 
@@ -268,7 +276,13 @@ volumes: { data: {} }
 for (const point of ['containment', 'userIds', 'restorePoint', 'secondServer', 'lease', 'thread'] as const)
   test(`a task does not start while ${point} throws`, async () => {
     const stack = point.toLowerCase()
-    const objects: Partial<Record<Point, string>> = { userIds: stack, thread: 'link.vxlan' }
+    // An error for all containers would also fail the node's own probe, and the task would wait for the node.
+    const objects: Partial<Record<Point, string>> = {
+      userIds: stack,
+      secondServer: stack,
+      lease: 'true',
+      thread: 'link.vxlan',
+    }
     const events = ['events', '--since', String(Date.now() / 1_000), '--filter', 'event=start']
     users.write('compose.yaml', GUARDED_STACK)
     {

@@ -7,6 +7,7 @@
  * - Nothing is kept for a volume without an origin. The leader records an origin only for the volumes of services.
  */
 import { PointKind, type Volume } from '../../../proto/gen/objects.ts'
+import { sleep } from '../../shared/base/clock.ts'
 import { readDate } from '../../shared/base/dates.ts'
 import { attemptEach } from '../../shared/base/each.ts'
 import { ReconcileLoop } from '../../shared/base/reconcile-loop.ts'
@@ -25,6 +26,7 @@ export type { PointComponents } from './contract.ts'
 const PERIOD_MS = 60_000
 /** How often to check for periodic copies that are due. Each volume has its own schedule. */
 const COPY_CHECK_MS = 10_000
+const JOIN_POLL_MS = 1_000
 
 export class RestorePoints {
   readonly store: PointStore
@@ -79,6 +81,8 @@ export class RestorePoints {
           : undefined,
       beforeStart: async (task, volumes, signal) => {
         if (volumes.length === 0) return
+        // Until this part follows the assignments, it would not see that a restore point is due.
+        while (components.nodeId() === '') await sleep(components.clock, JOIN_POLL_MS, signal)
         // A removed volume that was restored shares its files with the live volume. Delete it before the task changes
         // them.
         await this.#deleteRevived()

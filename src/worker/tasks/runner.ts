@@ -432,17 +432,22 @@ export class TaskRunner {
   }
 
   /** Prepares or starts the task. While its node cannot do that, the task waits, and its status says why. */
-  async #runGuarded(kind: 'prepare' | 'start', signal: AbortSignal, needsManager = true): Promise<void> {
-    const { guard, faults } = this.#components
+  #runGuarded(kind: 'prepare' | 'start', signal: AbortSignal, needsManager = true): Promise<void> {
     const act = (): Promise<void> =>
       kind === 'start' ? this.#start(signal, needsManager) : this.#controller.prepare(signal)
-    const step = (): Promise<void> => this.#withNetworks(act, signal)
+    const step = (): Promise<void> => this.#failAfterBug(kind, () => this.#withNetworks(act, signal))
     const explain = (error: string): void => {
       const { state, message } = this.#status
       this.#advance({ state, message, error, cause: error === '' ? undefined : { code: 'node-fault' } })
     }
+    return this.#components.guard?.run(this.#task, step, explain, signal) ?? step()
+  }
+
+  /** Records a bug that keeps the container from starting, and turns it into an ordinary failure of the step. */
+  async #failAfterBug(kind: 'prepare' | 'start', step: () => Promise<void>): Promise<void> {
+    const { faults } = this.#components
     try {
-      await (guard?.run(this.#task, step, explain, signal) ?? step())
+      await step()
       if (kind === 'start') faults.clear(toStartSite(this.#task))
     } catch (error) {
       const bug = findBug(error)
