@@ -140,6 +140,7 @@ const TRANSLATORS = {
   'src/engine/lifecycle/start-error.ts': 'crun and runc',
   'src/ingress/haproxy/launcher.ts': 'HAProxy',
   'src/machines/preflight/{firewall,kernel,limits,ports}.ts': 'nft, iptables, ip, sh and /proc',
+  'src/runtime/confined/memory.ts': 'Go, rsync, coreutils, xz and Node.js, when they run out of memory',
   'src/manager/automation/schedule-policy.ts': 'the parser of cron expressions',
   'src/manager/rpc/{leader-proxy,status}.ts': 'grpc-js',
   'src/monitoring/alerts/deliver.ts': 'OpenSSL',

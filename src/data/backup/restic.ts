@@ -8,7 +8,7 @@ import { chown } from 'node:fs/promises'
 import type { Duplex, Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import * as z from 'zod/mini'
-import { dataLoss, messageOf, unavailable } from '../../shared/base/errors.ts'
+import { dataLoss, hasCode, messageOf, unavailable } from '../../shared/base/errors.ts'
 import { whenSettled } from '../../shared/base/lifecycle.ts'
 import { asUser, READ_FILES, runConfined, WRITE_FILES, type ConfinedRequest } from '../../runtime/confined/index.ts'
 import type { Workspace } from './workspace.ts'
@@ -44,8 +44,8 @@ const SNAPSHOTS = z.array(z.object({ id: z.string(), time: z.string() }))
 /**
  * Runs restic commands on one repository.
  *
- * @throws internal `program-failed`; failed-precondition `program-missing`; unavailable `node-unreachable`; the
- *   signal's reason (from every method)
+ * @throws internal `program-failed`; failed-precondition `program-missing`; unavailable `node-unreachable`;
+ *   resource-exhausted `no-memory`; the signal's reason (from every method)
  */
 export class Restic {
   readonly #repository: RepositoryAccess
@@ -114,6 +114,7 @@ export class Restic {
     // uploading a corrupt duplicate, so verify the repository first.
     if (await this.#hasDuplicates())
       await this.verify().catch((error: unknown) => {
+        if (!hasCode(error, 'program-failed')) throw error
         throw dataLoss('backup-damaged', `some data is stored twice, and may be corrupt: ${messageOf(error)}`)
       })
     await this.#run({ args: ['prune'] })

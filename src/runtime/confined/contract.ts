@@ -78,7 +78,8 @@ export interface SandboxSpec {
    * start other processes.
    */
   readonly proc?: boolean
-  /** The memory limit of each process. */
+  /** Each process may use the memory that the node can spare at the start, within these bounds. See memory.ts. */
+  readonly minMemoryBytes?: number
   readonly maxMemoryBytes?: number
   readonly maxFileBytes?: number | undefined
 }

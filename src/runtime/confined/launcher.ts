@@ -9,6 +9,7 @@ import { pathExists } from '../../shared/base/read-state.ts'
 import type { Owner } from '../tree/index.ts'
 import { WRITE_FILES, type SandboxSpec, type SandboxMount } from './contract.ts'
 import { listNetworkMounts, listSystemOptions, SYSTEM_PATH } from './host-files.ts'
+import { chooseMemoryLimit, formatGoLimit, readSpareMemory } from './memory.ts'
 import { createFilter } from './seccomp.ts'
 
 const APPARMOR_PROFILES = '/sys/kernel/security/apparmor/profiles'
@@ -25,7 +26,7 @@ const MAX_PROCESSES = 4_096
  * child of essaimd inherits them.
  */
 const CLOSE_OTHERS = 'for fd in /proc/self/fd/*; do fd=${fd##*/}; ((fd < $0)) || exec {fd}>&-; done; exec "$@"'
-/** If the machine's memory runs out, the kernel kills this program first. */
+/** If the machine's memory runs out, the kernel kills this program first. It would inherit essaimd's protection. */
 const OOM_KILL_FIRST = ['choom', '-n', '1000', '--']
 
 /**
@@ -41,6 +42,8 @@ export interface SandboxLaunch extends Disposable {
   readonly env: NodeJS.ProcessEnv
   /** The file descriptors to pass as numbers 4 and up. Descriptor 3 is free for the caller. */
   readonly descriptors: readonly number[]
+  /** The limit of each process. */
+  readonly memoryBytes: number
 }
 
 /**
@@ -70,8 +73,10 @@ class Descriptors extends DisposableStack {
 export function prepareSandbox(sandbox: SandboxSpec): SandboxLaunch {
   using descriptors = new Descriptors()
   const { options, prefix } = planPrivileges(sandbox, descriptors)
+  const memoryBytes = chooseMemoryLimit(sandbox, readSpareMemory())
   const command = [
-    ...planLimits(sandbox),
+    ...OOM_KILL_FIRST,
+    ...['prlimit', formatCoreLimit(), `--data=${Math.min(memoryBytes, readHardLimit('data'))}`],
     ...bwrapWithoutProfile(),
     ...['--unshare-pid', '--unshare-ipc', '--unshare-uts', '--die-with-parent', '--new-session'],
     ...(sandbox.network === true ? [] : ['--unshare-net']),
@@ -89,18 +94,11 @@ export function prepareSandbox(sandbox: SandboxSpec): SandboxLaunch {
   return {
     program: 'bash',
     args: ['--norc', '-c', CLOSE_OTHERS, String(FIRST_OWN_FD + descriptors.all.length), ...command],
-    env: { PATH: SYSTEM_PATH.join(':'), LC_ALL: 'C', ...sandbox.env },
+    env: { PATH: SYSTEM_PATH.join(':'), LC_ALL: 'C', GOMEMLIMIT: formatGoLimit(memoryBytes), ...sandbox.env },
     descriptors: descriptors.all,
+    memoryBytes,
     [Symbol.dispose]: () => opened.dispose(),
   }
-}
-
-function planLimits({ privileges, maxMemoryBytes }: SandboxSpec): readonly string[] {
-  return [
-    ...(privileges.kind === 'user' ? OOM_KILL_FIRST : []),
-    ...['prlimit', formatCoreLimit()],
-    ...(maxMemoryBytes === undefined ? [] : [`--data=${maxMemoryBytes}`]),
-  ]
 }
 
 /**

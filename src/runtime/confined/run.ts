@@ -9,6 +9,7 @@ import { toSafeText } from '../../shared/base/safe-text.ts'
 import type { SandboxSpec } from './contract.ts'
 import { isInstalled } from './host-files.ts'
 import { prepareSandbox } from './launcher.ts'
+import { countKernelKills, saysOutOfMemory, toKillError, toLimitError, wasKilled } from './memory.ts'
 
 /** Only the end of a program's error output is kept. */
 const ERROR_TEXT_LENGTH = 1_000
@@ -32,7 +33,8 @@ export interface ConfinedProgram {
   /**
    * Resolves with the exit code when all processes of the program have exited.
    *
-   * @throws internal `program-failed` with the fact `exitCode`; the signal's reason
+   * @throws internal `program-failed` with the fact `exitCode`; resource-exhausted `no-memory`, which says nothing
+   *   about the program's input; the signal's reason
    */
   readonly ended: Promise<number>
 }
@@ -45,6 +47,7 @@ export interface ConfinedProgram {
 export function runConfined(request: ConfinedRequest): ConfinedProgram {
   checkInstalled(request)
   using launch = prepareSandbox(request)
+  const memory = { limitBytes: launch.memoryBytes, earlierKills: countKernelKills() }
   const third = request.socket === true ? 'pipe' : (request.socket ?? 'ignore')
   const child = guardSpawn(
     spawn(launch.program, launch.args, {
@@ -57,7 +60,7 @@ export function runConfined(request: ConfinedRequest): ConfinedProgram {
   const [stdin, stdout, stderr, socket] = child.stdio as unknown as [Writable, Readable, Readable, Duplex | null]
   // Ignore write errors. If the program stops reading, `ended` reports the real cause.
   for (const stream of [stdin, socket]) stream?.on('error', () => undefined)
-  const ended = awaitEnd(child, request)
+  const ended = awaitEnd(child, request, memory)
   // Avoid an unhandled rejection, because the caller may await `ended` only after other work.
   void whenSettled(ended)
   return { stdin, stdout, stderr, socket: socket ?? undefined, ended }
@@ -94,9 +97,18 @@ function checkInstalled({ command }: SandboxSpec): void {
   throw failedPrecondition('program-missing', message, { facts: { program } })
 }
 
-async function awaitEnd(child: ChildProcess, { command, tolerated = [], signal }: ConfinedRequest): Promise<number> {
+interface MemoryAtStart {
+  readonly limitBytes: number
+  readonly earlierKills: number
+}
+
+async function awaitEnd(child: ChildProcess, request: ConfinedRequest, memory: MemoryAtStart): Promise<number> {
+  const { command, tolerated = [], signal } = request
   let errorText = ''
+  const seen = { outOfMemory: false }
   child.stderr?.setEncoding('utf8').on('data', (text: string) => {
+    // Go prints long stack traces after this message, so the end of the output lacks it.
+    seen.outOfMemory ||= saysOutOfMemory(errorText + text)
     errorText = (errorText + text).slice(-ERROR_TEXT_LENGTH)
   })
   const kill = (): void => {
@@ -111,10 +123,16 @@ async function awaitEnd(child: ChildProcess, { command, tolerated = [], signal }
     const code = await new Promise<number | null>((resolve, reject) => child.on('close', resolve).on('error', reject))
     signal.throwIfAborted()
     if (code === 0 || (code !== null && tolerated.includes(code))) return code
+    if (wasKilled(code, child.signalCode)) throw toKillError(command[0] ?? '')
+    if (seen.outOfMemory) throw toLimitError(request, memory.limitBytes)
     const ending = code === null ? `it was killed by ${String(child.signalCode)}` : `exit code ${code}`
     // The text may contain untrusted file names, whose escape sequences the user's terminal would interpret.
     const reason = toSafeText(errorText.trim()) || ending
-    throw internalError('program-failed', `${command[0] ?? ''} failed: ${reason}`, { facts: { exitCode: code ?? -1 } })
+    const hint =
+      countKernelKills() > memory.earlierKills ? ' (the kernel has killed a process for lack of memory meanwhile)' : ''
+    throw internalError('program-failed', `${command[0] ?? ''} failed${hint}: ${reason}`, {
+      facts: { exitCode: code ?? -1 },
+    })
   } finally {
     signal.removeEventListener('abort', kill)
   }

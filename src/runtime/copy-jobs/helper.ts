@@ -6,6 +6,7 @@ import { internalError } from '../../shared/base/errors.ts'
 import { whenSettled } from '../../shared/base/lifecycle.ts'
 import {
   choosePrivileges,
+  NODE_MIN_MEMORY_BYTES,
   NODE_MOUNTS,
   runConfined,
   type ConfinedProgram,
@@ -54,6 +55,7 @@ export class Helper {
         mounts: NODE_MOUNTS,
         env: { NODE_COMPILE_CACHE },
         proc: true,
+        minMemoryBytes: NODE_MIN_MEMORY_BYTES,
         maxMemoryBytes: MAX_MEMORY_BYTES,
         socket: reader,
         signal: this.#stop.signal,
@@ -101,7 +103,7 @@ export class Helper {
     this.#program.stdin.write(`${JSON.stringify(message)}\n`)
   }
 
-  /** @throws internal `program-failed`, `file-job-lost`; the reason of `stop` */
+  /** @throws internal `program-failed`, `file-job-lost`; resource-exhausted `no-memory`; the reason of `stop` */
   async readReport(): Promise<Report> {
     const reading = this.#reports.next()
     awaitedReports.add(reading)

@@ -7,6 +7,7 @@ import type { Clock } from '../../shared/base/clock.ts'
 import { deadlineExceeded, internalError } from '../../shared/base/errors.ts'
 import { untilAborted } from '../../shared/base/lifecycle.ts'
 import { guardSpawn } from '../../shared/base/program.ts'
+import { readSpareMemory } from '../confined/index.ts'
 import { toError, type Report } from '../copy-jobs/index.ts'
 import type { JobName, JobStreams } from './table.ts'
 
@@ -19,6 +20,8 @@ const slots = pLimit(32)
 const planSlots = pLimit(4)
 /** A limited job fails beyond this size. The records of the largest projects need less than half of it. */
 const MAX_HEAP_MB = 384
+/** The kernel sends the first, and Node.js the second when its heap is full. */
+const NO_MEMORY_SIGNALS = ['SIGKILL', 'SIGABRT']
 
 export interface JobProcessOptions extends JobStreams {
   readonly clock: Clock
@@ -36,6 +39,12 @@ export function runInProcess(message: FileJobMessage, options: JobProcessOptions
   const queue = message.name === 'compareSeed' ? planSlots : slots
   void queue(() => job.run(message))
   return untilAborted(job.result.promise, job.failed)
+}
+
+/** A job without a fixed limit gets the memory that the node can spare. */
+function planHeapOptions({ isLimited }: FileJobMessage): string[] {
+  if (isLimited) return [`--max-old-space-size=${MAX_HEAP_MB}`, '--max-semi-space-size=8']
+  return [`--max-old-space-size=${Math.max(MAX_HEAP_MB, Math.floor(readSpareMemory() / 2 ** 20))}`]
 }
 
 class JobProcess {
@@ -58,7 +67,10 @@ class JobProcess {
       this.failed.throwIfAborted()
       const child = this.#start(job)
       const status = await new Promise((resolve, reject) => child.on('close', resolve).on('error', reject))
-      if (status !== 0) throw internalError('file-job-lost', `the process for ${job.name} has ended unexpectedly`)
+      if (status !== 0) {
+        const why = NO_MEMORY_SIGNALS.includes(child.signalCode ?? '') ? ', probably for lack of memory' : ''
+        throw internalError('file-job-lost', `the process for ${job.name} has ended unexpectedly${why}`)
+      }
       this.#archive?.end()
     } catch (error) {
       this.#failure.abort(error)
@@ -70,7 +82,7 @@ class JobProcess {
   #start(job: FileJobMessage): ChildProcess {
     // The child's `alive` reports need libuv's pool. With only one thread in it, a hanging call stops the reports.
     const env = { ...process.env, UV_THREADPOOL_SIZE: '1' }
-    const execArgv = job.isLimited ? [`--max-old-space-size=${MAX_HEAP_MB}`, '--max-semi-space-size=8'] : []
+    const execArgv = planHeapOptions(job)
     const child = guardSpawn(fork(PROGRAM, { execArgv, env, stdio: ['ignore', 'ignore', 'ignore', 'ipc', 'pipe'] }))
     const bytes = child.stdio[4] as Duplex
     // Ignore errors of the pipe. If the child stops reading, its report has the real error.

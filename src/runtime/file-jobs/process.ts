@@ -15,8 +15,8 @@ function send(report: Report): Promise<unknown> {
   return new Promise((resolve) => process.send?.(report, resolve))
 }
 
-async function work({ name, request, isLimited }: FileJobMessage): Promise<void> {
-  if (isLimited) await writeFile('/proc/self/oom_score_adj', '1000')
+async function work({ name, request }: FileJobMessage): Promise<void> {
+  await writeFile('/proc/self/oom_score_adj', '1000')
   const bytes = new Socket({ fd: BYTES_FD, allowHalfOpen: true })
   const result = await perform(name, request, { upload: bytes.pipe(new PassThrough()) })
   if (result instanceof Object && 'archive' in result && result.archive instanceof Readable) {

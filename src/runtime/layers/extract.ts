@@ -25,7 +25,7 @@ import { whenSettled } from '../../shared/base/lifecycle.ts'
 import { killGroup } from '../../shared/base/process-group.ts'
 import { guardSpawn } from '../../shared/base/program.ts'
 import { drained } from '../../shared/base/streams.ts'
-import { ownDirectory, prepareSandbox, type SandboxSpec } from '../confined/index.ts'
+import { ownDirectory, prepareSandbox, wasKilled, type SandboxSpec } from '../confined/index.ts'
 import { decompress } from './compression.ts'
 import { DeferredDevices } from './devices.ts'
 import { openSocketPair } from './linux/syscalls.ts'
@@ -72,6 +72,8 @@ const QUEUED_BYTES = 2 << 20
  * million of them.
  */
 const MAX_MEMORY_BYTES = 256 << 20
+/** essaimd kills the whole sandbox. A kill of tar alone comes from elsewhere. */
+const KERNEL_KILL = 'SIGKILL, probably because the node ran out of memory'
 /** The launcher's exit codes for a program that it cannot run. */
 const NOT_STARTED = [126, 127]
 /** The directory's path in the sandbox. */
@@ -177,8 +179,8 @@ function tarOutcome(tar: TarProcess, errorPrefix: string): Promise<void> {
       if (full !== undefined)
         reject(resourceExhausted('no-space', `${errorPrefix}${withoutName(full)}: no space left on device`))
       else if (code === 0) resolve()
-      else if (signal !== null && errorText === '')
-        reject(internalError('tar-killed', `${errorPrefix}tar was killed by ${signal}`))
+      else if ((signal !== null || wasKilled(code, signal)) && errorText === '')
+        reject(internalError('tar-killed', `${errorPrefix}tar was killed by ${signal ?? KERNEL_KILL}`))
       else if (NOT_STARTED.includes(code ?? 0) || /^(bwrap|nsenter|setpriv): /.test(errorText))
         reject(tarMissing(errorText.trim()))
       else {

@@ -7,7 +7,7 @@ import { once } from 'node:events'
 import { statfs } from 'node:fs/promises'
 import type { Duplex } from 'node:stream'
 import type { Clock } from '../../shared/base/clock.ts'
-import { invalidArgument } from '../../shared/base/errors.ts'
+import { hasCode, invalidArgument, resourceExhausted } from '../../shared/base/errors.ts'
 import { READ_FILES, runConfined, withSysAdmin, WRITE_FILES, type FilePrivileges } from '../confined/index.ts'
 
 const OPTIONS = [
@@ -36,6 +36,8 @@ const CONNECTION_OPTIONS = [
 ]
 /** Without compression, holes would travel as zeros. */
 const RECEIVER_OPTIONS = ['--compress', '--info=progress2', '--no-human-readable', '--outbuf=N', '--blocking-io']
+/** The receiver gets the sender's errors. Otherwise it would only see a lost connection, and retry. */
+const SENDER_OPTIONS = ['--numeric-ids', '--no-msgs2stderr']
 /** rsync's exit codes for files that have changed or vanished while it read them. */
 const CHANGED_WHILE_READ = [23, 24]
 
@@ -166,6 +168,8 @@ export async function hasSameFiles(
 /**
  * Makes `directory` equal to the directory that `sendDirectory` offers at the other end. Destroys the connection at the
  * end.
+ *
+ * @throws internal `program-failed`; resource-exhausted `no-memory` if a node cannot spare what rsync needs
  */
 export async function receiveDirectory(
   connection: Duplex,
@@ -198,6 +202,10 @@ export async function receiveDirectory(
   socket.pipe(connection).pipe(socket)
   try {
     await rsync.ended
+  } catch (cause) {
+    // The limit that was reached may be the sender's.
+    if (!hasCode(cause, 'no-memory') || cause.facts['limitBytes'] === undefined) throw cause
+    throw resourceExhausted('no-memory', 'rsync needs more memory than one of the two nodes can spare', { cause })
   } finally {
     connection.destroy()
   }
@@ -215,7 +223,7 @@ export async function sendDirectory(
   const flags = SENDER_FLAGS.exec(await readLine(connection, options.signal))?.[1]
   if (flags === undefined) throw invalidArgument('bad-request', 'the receiver of a volume did not start rsync')
   const rsync = runConfined({
-    command: ['rsync', '--server', '--sender', flags, '--numeric-ids', ...CONNECTION_OPTIONS, '.', '/volume/'],
+    command: ['rsync', '--server', '--sender', flags, ...SENDER_OPTIONS, ...CONNECTION_OPTIONS, '.', '/volume/'],
     mounts: [{ source: directory, target: '/volume' }],
     privileges: withPrivilege(READ_FILES, options),
     tolerated: CHANGED_WHILE_READ,

@@ -2,7 +2,7 @@
 import { readFileSync } from 'node:fs'
 
 /** The rows follow a heading, in the order of the limits' numbers. */
-const ROWS = { core: 5, processes: 7 }
+const ROWS = { data: 3, core: 5, processes: 7 }
 
 /** Returns the highest value that a child can get without CAP_SYS_RESOURCE. It may be `Infinity`. */
 export function readHardLimit(name: keyof typeof ROWS): number {

@@ -45,6 +45,8 @@ export async function readProject(
       { source: objectsFile, target: objectsFile, writable: true },
     ],
     proc: true,
+    // Its heap has its own limit. Exceeding that fails the commit, which must not depend on the node's free memory.
+    minMemoryBytes: MAX_MEMORY_BYTES,
     maxMemoryBytes: MAX_MEMORY_BYTES,
     maxFileBytes: MAX_OBJECTS_BYTES,
   }
