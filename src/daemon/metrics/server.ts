@@ -6,11 +6,13 @@
  * needed.
  */
 import { createServer, type Server } from 'node:http'
+import type { Socket } from 'node:net'
 import type { Gauge, Histogram, Registry } from 'prom-client'
 import { failedPrecondition, hasClass, messageOf, systemErrorCode } from '../../shared/base/errors.ts'
 import type { Clock } from '../../shared/base/clock.ts'
 import type { Startable } from '../../shared/base/lifecycle.ts'
 import type { Logger } from '../../shared/base/logger.ts'
+import { Strangers } from '../../shared/peer/strangers.ts'
 import type { ManagerMetrics } from '../../../proto/gen/local.ts'
 import { DOWNLOAD_HEADER } from '../../runtime/registry/index.ts'
 import type { ProductVersion } from '../serve-api/info.ts'
@@ -21,7 +23,7 @@ type Prometheus = typeof import('./prometheus.ts')
 
 /** Timeout for receiving a request. */
 const REQUEST_TIMEOUT_MS = 10_000
-/** Limit for open connections. Prometheus needs only one. */
+/** Limit for open connections. The port has no authentication, so all are strangers'. Prometheus needs only one. */
 const MAX_CONNECTIONS = 64
 
 export interface MetricsComponents {
@@ -92,10 +94,13 @@ export class MetricsServer implements Startable {
   #listen(registry: Registry): Promise<Server> {
     const { logger } = this.#components
     const pages = new Map([
-      ['/metrics', () => registry.metrics()],
-      ['/metrics/cluster', () => this.#components.ofCluster()],
+      ['/metrics', shareWhileRunning(() => registry.metrics())],
+      ['/metrics/cluster', shareWhileRunning(() => this.#components.ofCluster())],
     ])
+    const strangers = new Strangers(this.#components, { name: 'metrics port', maxConnections: MAX_CONNECTIONS })
     const server = createServer((request, response) => {
+      if (!strangers.takesRequest(request)) return
+      response.setHeader('Connection', 'close')
       if (DOWNLOAD_HEADER in request.headers) {
         response.writeHead(403).end()
         return
@@ -118,7 +123,7 @@ export class MetricsServer implements Startable {
       )
     })
     server.requestTimeout = REQUEST_TIMEOUT_MS
-    server.maxConnections = MAX_CONNECTIONS
+    server.on('connection', (socket: Socket) => strangers.add(socket)).once('close', () => strangers.close())
     const { host, port } = parseMetricsAddress(this.#address)
     return new Promise((resolve, reject) => {
       server.once('error', (error) => {
@@ -128,6 +133,12 @@ export class MetricsServer implements Startable {
       server.listen({ host, port }, () => resolve(server))
     })
   }
+}
+
+/** Lets concurrent requests share one collection, so that many clients cost no more than one. */
+function shareWhileRunning(collect: () => Promise<string>): () => Promise<string> {
+  let running: Promise<string> | undefined
+  return () => (running ??= collect().finally(() => (running = undefined)))
 }
 
 function actionTimes(prometheus: Prometheus, registry: Registry): Histogram<'action'> {

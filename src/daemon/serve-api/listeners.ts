@@ -7,8 +7,8 @@ import { dirname } from 'node:path'
 import { libc } from '../../shared/base/libc.ts'
 import type { ApiServer } from '../../api/server.ts'
 import { failedPrecondition, invalidArgument, systemErrorCode } from '../../shared/base/errors.ts'
-import type { Logger } from '../../shared/base/logger.ts'
 import { pathExists } from '../../shared/base/read-state.ts'
+import { Strangers, type StrangersComponents } from '../../shared/peer/strangers.ts'
 import type { TlsSettings } from '../config/configuration.ts'
 import { refuseOtherSites, refuseWebPages } from './web-pages.ts'
 
@@ -25,6 +25,8 @@ const CLOSE_GRACE_MS = 1_000
  * connections immediately (EAGAIN).
  */
 const BACKLOG = 4_096
+/** Limit of unfinished handshakes on a port that verifies its clients. They must not push out the other clients. */
+const MAX_HANDSHAKES = 256
 const PLAIN_HTTP_RESPONSE = 'HTTP/1.0 400 Bad Request\r\n\r\nClient sent an HTTP request to an HTTPS server.\n'
 
 export interface ListenerOptions {
@@ -53,9 +55,15 @@ export function checkListeners(options: ListenerOptions): void {
  * @throws invalid-argument `insecure-tcp`, `group` for invalid settings
  * @throws failed-precondition `no-passed-sockets`, `socket-path`, `socket-taken` if a socket is unusable
  */
-export async function openListeners(options: ListenerOptions, api: ApiServer, logger: Logger): Promise<ApiListeners> {
+export async function openListeners(
+  options: ListenerOptions,
+  api: ApiServer,
+  components: StrangersComponents,
+): Promise<ApiListeners> {
+  const strangers = new Strangers(components, { name: 'API port', maxConnections: MAX_HANDSHAKES })
   const open: { server: Server; address: string; socketPath?: string }[] = []
   const close = async (): Promise<void> => {
+    strangers.close()
     await Promise.all(open.map(({ server }) => closeServer(server)))
   }
   try {
@@ -66,6 +74,10 @@ export async function openListeners(options: ListenerOptions, api: ApiServer, lo
           plan.tls === undefined
             ? createHttpServer({ ...api.httpOptions, keepAlive: true })
             : rejectPlainHttp(createHttpsServer({ ...api.httpOptions, ...plan.tls, keepAlive: true }))
+        if (plan.tls?.rejectUnauthorized === true) {
+          server.on('connection', (socket: Socket) => strangers.add(socket))
+          server.on('secureConnection', (socket: Socket) => strangers.known(socket))
+        }
         // A socket passed by systemd may be Unix or TCP. This is known only after `listen`.
         let reachableByBrowsers = true
         api.serve(server, {
@@ -80,7 +92,7 @@ export async function openListeners(options: ListenerOptions, api: ApiServer, lo
         reachableByBrowsers = isTcp(server)
         if (plan.socketPath !== undefined) protectSocket(plan.socketPath, options.group)
         open.push({ server, address: host, ...(plan.socketPath === undefined ? {} : { socketPath: plan.socketPath }) })
-        logger.info({ host }, 'API listens')
+        components.logger.info({ host }, 'API listens')
       }
     }
   } catch (error) {

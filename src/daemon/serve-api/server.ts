@@ -59,7 +59,7 @@ export function createApi(basics: Basics, needs: ApiNeeds): NodePart {
   let listeners: ApiListeners | undefined
   return {
     async start() {
-      listeners = await openListeners(configuration, createServer(), logger)
+      listeners = await openListeners(configuration, createServer(), basics)
       await users.start?.()
       await git.start?.()
     },

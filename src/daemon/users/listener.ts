@@ -12,7 +12,7 @@ import { LOGIN_PATH } from '../../api/routes/keys.ts'
 import type { ApiRequest, ApiServer } from '../../api/server.ts'
 import { hashSecret, readBearer } from '../../shared/base/bearer-tokens.ts'
 import { failedPrecondition, messageOf } from '../../shared/base/errors.ts'
-import { PendingConnections } from '../../shared/base/pending-connections.ts'
+import { Strangers } from '../../shared/peer/strangers.ts'
 import { rejectPlainHttp } from '../serve-api/listeners.ts'
 import { refuseOtherSites } from '../serve-api/web-pages.ts'
 import type { UserCredential } from './directory.ts'
@@ -28,7 +28,9 @@ export class UserListener {
   readonly #gate: Gate
   readonly #api: ApiServer
   readonly #sockets = new Set<Duplex>()
-  readonly #unknown = new PendingConnections<Socket>(MAX_UNKNOWN)
+  readonly #strangers: Strangers
+  /** Connections that have shown the certificate of a user. */
+  readonly #known = new WeakSet<Socket>()
   readonly #fingerprints = new WeakMap<object, string>()
   #open: { readonly server: Server; readonly port: number } | undefined
   /** The CA and the names for which the server's certificate was issued. */
@@ -38,6 +40,7 @@ export class UserListener {
     this.#needs = needs
     this.#gate = gate
     this.#api = needs.createServer(MAX_CONNECTIONS)
+    this.#strangers = new Strangers(needs, { name: 'port for users', maxConnections: MAX_UNKNOWN })
   }
 
   /** Opens, changes or closes the port. Calls must not overlap. */
@@ -79,22 +82,39 @@ export class UserListener {
       createServer({ ...this.#api.httpOptions, ...tls, ...options, keepAlive: true, noDelay: true }),
     )
     this.#api.serve(server, {
+      takes: (message) => this.#recognise(message.socket) || this.#strangers.takesRequest(message),
       admit: refuseOtherSites,
-      enter: (request) => this.#gate.enter(request, readLink(request) ?? this.#readCredential(request.message.socket)),
+      enter: (request) => this.#enter(request),
     })
     server.on('connection', (socket: Socket) => {
-      this.#unknown.add(socket)
+      this.#strangers.add(socket)
       this.#sockets.add(socket.once('close', () => this.#sockets.delete(socket)))
     })
-    server.on('secureConnection', (socket) => {
-      if (this.#needs.directory.find(this.#readCredential(socket)) !== undefined) this.#unknown.known(socket)
-    })
+    server.on('secureConnection', (socket) => this.#recognise(socket))
     await once(server.listen(port), 'listening').catch((error: unknown) => {
       throw failedPrecondition('listen', `cannot listen on port ${port}: ${messageOf(error)}`, { cause: error })
     })
     this.#needs.logger.info({ port }, 'API listens for users')
     // Later errors, such as ENFILE when a connection is accepted, must not crash essaimd.
     return server.on('error', () => undefined)
+  }
+
+  /**
+   * Returns whether a connection is a user's, and then lifts the limits for strangers. This manager may learn of a new
+   * certificate only after the handshake.
+   */
+  #recognise(socket: Socket): boolean {
+    if (this.#known.has(socket)) return true
+    if (this.#needs.directory.find(this.#readCredential(socket)) === undefined) return false
+    this.#known.add(socket)
+    this.#strangers.known(socket)
+    return true
+  }
+
+  #enter(request: ApiRequest): ReturnType<Gate['enter']> {
+    const { socket } = request.message
+    if (!this.#recognise(socket)) request.exchange.setHeader('Connection', 'close')
+    return this.#gate.enter(request, readLink(request) ?? this.#readCredential(socket))
   }
 
   /** TLS has proven that the client has the key of the certificate. */
@@ -108,6 +128,7 @@ export class UserListener {
   #close(): void {
     this.#open?.server.close()
     this.#open = undefined
+    this.#strangers.close()
     for (const socket of this.#sockets) socket.destroy()
   }
 }

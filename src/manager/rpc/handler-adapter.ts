@@ -10,7 +10,7 @@ import type {
   ServerWritableStream,
   UntypedHandleCall,
 } from '@grpc/grpc-js'
-import { EssaimError, messageOf, resourceExhausted } from '../../shared/base/errors.ts'
+import { EssaimError, messageOf } from '../../shared/base/errors.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import { ALLOW_STALE_KEY, onlyReads, refusal, ruleOf } from '../../shared/peer/authorisation.ts'
 import type {
@@ -35,15 +35,12 @@ export interface IncomingCall {
   getPath(): string
 }
 
-export interface AdapterComponents {
+/** What a server needs for a call that it has authorised. */
+export interface ServingComponents {
   readonly logger: Logger
   readonly openChanges: OpenChanges
   /** Returns true if a refusal may be logged now. `about` identifies the client and the reason. */
   mayWarn(about: string): boolean
-  /** Returns the client, and the manager that forwarded the call. Throws if the client is refused. */
-  identify(call: IncomingCall): { readonly caller: RpcCaller; readonly forwardedBy?: string }
-  /** Returns true if a client without a certificate may make another call now. */
-  admitAnonymous(address: string): boolean
   /** Serves a unary call on the leader, by forwarding it if necessary. If absent, this server serves all calls. */
   readonly onLeader?: (
     method: Method,
@@ -52,6 +49,21 @@ export interface AdapterComponents {
     serveHere: () => Promise<unknown>,
   ) => Promise<unknown>
 }
+
+export interface AdapterComponents extends ServingComponents {
+  /** Returns the client, and the manager that forwarded the call. Throws if the client is refused. */
+  identify(call: IncomingCall): { readonly caller: RpcCaller; readonly forwardedBy?: string }
+}
+
+interface UnaryCall {
+  readonly method: Method
+  readonly handler: UnaryHandler<unknown, unknown>
+  readonly request: unknown
+  readonly context: CallContext
+}
+
+/** Errors of other classes than `unauthenticated` and `permission-denied` that are logged as refusals. */
+const REFUSALS = ['too-many-requests', 'request-refused']
 
 /**
  * Registers all methods of a service.
@@ -90,19 +102,27 @@ function adaptUnary(
   return (call, callback) => {
     const serve = async (): Promise<unknown> => {
       const context = authorise(method, call, components, createAbort(call))
-      if (!onlyReads(method.path)) components.openChanges.add(call)
-      const serveHere = (): Promise<unknown> => handler(call.request, context)
-      if (!components.onLeader || context.allowsStale || ruleOf(method.path)?.servedBy !== 'leader') return serveHere()
-      return components.onLeader(method, call.request, context, serveHere)
+      return serveUnary({ method, handler, request: call.request, context }, components)
     }
     serve().then(
       (reply) => callback(null, reply),
       (error: unknown) => {
-        note(method, call, error, components)
+        logFailure({ method: method.path, peer: call.getPeer() }, error, components)
         callback(toGrpcStatus(error))
       },
     )
   }
+}
+
+/** Runs the handler of an authorised call, or forwards the call to the leader. */
+export function serveUnary(
+  { method, handler, request, context }: UnaryCall,
+  components: ServingComponents,
+): Promise<unknown> {
+  if (!onlyReads(method.path)) components.openChanges.add(context.signal)
+  const serveHere = (): Promise<unknown> => handler(request, context)
+  if (!components.onLeader || context.allowsStale || ruleOf(method.path)?.servedBy !== 'leader') return serveHere()
+  return components.onLeader(method, request, context, serveHere)
 }
 
 function adaptServerStream(
@@ -119,7 +139,7 @@ function adaptServerStream(
     serve().then(
       () => call.end(),
       (error: unknown) => {
-        note(method, call, error, components)
+        logFailure({ method: method.path, peer: call.getPeer() }, error, components)
         call.emit('error', toGrpcStatus(error))
       },
     )
@@ -142,7 +162,7 @@ function adaptDuplex(
     try {
       handler(call, authorise(method, call, components, createAbort(call)))
     } catch (error) {
-      note(method, call, error, components)
+      logFailure({ method: method.path, peer: call.getPeer() }, error, components)
       call.emit('error', toGrpcStatus(error))
     }
   }
@@ -157,15 +177,6 @@ function authorise(
   const { caller, forwardedBy } = components.identify(call)
   const refused = refusal(method.path, caller)
   if (refused) throw refused
-  if (caller.kind === 'anonymous' && forwardedBy === undefined && !components.admitAnonymous(hostOf(caller.address))) {
-    throw resourceExhausted(
-      'too-many-requests',
-      'too many requests without a certificate from this address: try again in some seconds',
-      {
-        retryable: true,
-      },
-    )
-  }
   const isLocal = forwardedBy === undefined && (caller.kind === 'local' || caller.kind === 'user')
   const allowsStale = isLocal && call.metadata.get(ALLOW_STALE_KEY).length > 0 && onlyReads(method.path)
   return { caller, signal, ...(allowsStale && { allowsStale }), ...(forwardedBy === undefined ? {} : { forwardedBy }) }
@@ -177,11 +188,14 @@ export function hostOf(address: string): string {
   return colon === -1 ? address : address.slice(0, colon)
 }
 
+export function callerGone(): EssaimError {
+  return new EssaimError({ class: 'canceled', code: 'caller-gone', message: 'the caller disconnected' })
+}
+
+/** grpc-js emits `cancelled` when the call ends, also after a success. */
 function createAbort(call: { on(event: 'cancelled', listener: () => void): unknown }): AbortSignal {
   const controller = new AbortController()
-  call.on('cancelled', () =>
-    controller.abort(new EssaimError({ class: 'canceled', code: 'caller-gone', message: 'the caller disconnected' })),
-  )
+  call.on('cancelled', () => controller.abort(callerGone()))
   return controller.signal
 }
 
@@ -212,12 +226,20 @@ function createSink(call: ServerWritableStream<unknown, unknown>, signal: AbortS
   }
 }
 
-/** Logs a failed call. Internal errors are logged as errors, and errors of the client only as debug messages. */
-function note(method: Method, call: IncomingCall, error: unknown, { logger, mayWarn }: AdapterComponents): void {
-  const facts = { method: method.path, peer: call.getPeer(), error: messageOf(error) }
+/** Logs a failed call. Internal errors are errors, refusals are warnings, and the rest are debug messages. */
+export function logFailure(
+  call: { readonly method: string; readonly peer: string },
+  error: unknown,
+  { logger, mayWarn }: ServingComponents,
+): void {
+  const facts = { ...call, error: messageOf(error) }
   if (!(error instanceof EssaimError) || error.class === 'internal') logger.error({ ...facts, error }, 'call failed')
-  else if (error.class !== 'unauthenticated' && error.class !== 'permission-denied') logger.debug(facts, 'call failed')
+  else if (!isRefusal(error)) logger.debug(facts, 'call failed')
   // A refused certificate was already logged with the connection.
   else if (error.code !== 'certificate-refused' && mayWarn(`${hostOf(facts.peer)} ${error.code}`))
     logger.warn(facts, 'call refused')
+}
+
+function isRefusal(error: EssaimError): boolean {
+  return error.class === 'unauthenticated' || error.class === 'permission-denied' || REFUSALS.includes(error.code)
 }

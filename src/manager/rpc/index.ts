@@ -5,6 +5,7 @@
  *   `mount` combines a generated definition with its handlers.
  * - Each method has a rule in `authorisation.ts`: who may call it, and whether the leader serves it. A server does not
  *   start if a rule is missing. Calls for the leader are forwarded with the identity of the original client.
+ * - Clients that are not nodes never reach grpc-js. `join-server.ts` serves them the methods for joining.
  * - Errors are transferred with code, facts and hint (`status.ts`).
  *
  * The caller must close its channels and give each call a timeout.

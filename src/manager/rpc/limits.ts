@@ -20,10 +20,11 @@ export const MAX_STREAMS_PER_CONNECTION = 1_000
  */
 export const MAX_WORKER_STREAMS = 4
 /**
- * Limits for clients that are not nodes of the cluster. A request is read before it is authorised, and there can be a
- * thousand such clients. Joining needs one request of about 600 bytes at a time.
+ * Limits for one connection of a client that is not a node of the cluster: its bytes of HTTP/2, its calls, and its
+ * calls at a time. Beyond the first two, the connection is closed. Joining needs one call of 1 KiB on each connection.
  */
-export const MAX_ANONYMOUS_MESSAGE_BYTES = 32 * 1024
+export const MAX_ANONYMOUS_BYTES = 8 * 1024
+export const MAX_ANONYMOUS_CALLS = 8
 export const MAX_ANONYMOUS_STREAMS = 4
 /**
  * An agent has two connections. A manager has one each for relay, forwarded calls and logs to every other manager.

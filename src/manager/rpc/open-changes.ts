@@ -5,7 +5,6 @@
  * a change can itself stop the manager, as a demotion does. So a server waits for these calls before it closes its
  * connections.
  */
-import type { EventEmitter } from 'node:events'
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { untilAborted, whenSettled } from '../../shared/base/lifecycle.ts'
 import { LAST_RESPONSE_MS } from './limits.ts'
@@ -19,9 +18,10 @@ const TURNS_UNTIL_WRITTEN = 3
 export class OpenChanges {
   readonly #ends = new Set<Promise<void>>()
 
-  /** @param call of grpc-js, which emits `cancelled` when the call ends, also after a success */
-  add(call: Pick<EventEmitter, 'once'>): void {
-    const end = new Promise<void>((resolve) => call.once('cancelled', resolve))
+  /** @param signal of the call. It aborts when the call ends, also after a success */
+  add(signal: AbortSignal): void {
+    if (signal.aborted) return
+    const end = new Promise<void>((resolve) => signal.addEventListener('abort', () => resolve()))
     this.#ends.add(end)
     void end.then(() => this.#ends.delete(end))
   }

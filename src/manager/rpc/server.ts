@@ -2,40 +2,54 @@
 import { chmod, rename, rm } from 'node:fs/promises'
 import type { TLSSocket } from 'node:tls'
 import { Server, ServerCredentials, setLogger, status } from '@grpc/grpc-js'
-import type { ConnectionInjector, handleUnaryCall, ServerOptions } from '@grpc/grpc-js'
+import type { ConnectionInjector, ServerInterceptor, ServerOptions } from '@grpc/grpc-js'
 import type { Clock } from '../../shared/base/clock.ts'
 import { unauthenticated } from '../../shared/base/errors.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import { ruleOf } from '../../shared/peer/authorisation.ts'
 import type { RpcCaller, MountedService } from './contract.ts'
-import { currentRole, type Handshake, type NodeRoleName } from '../../shared/peer/identity.ts'
+import {
+  currentRole,
+  nodeRemoved,
+  type Handshake,
+  type NodeIdentity,
+  type NodeRoleName,
+} from '../../shared/peer/identity.ts'
 import { localTarget } from './client.ts'
 import type { CredentialSource } from '../../shared/peer/credentials.ts'
 import { addService, type AdapterComponents, type IncomingCall } from './handler-adapter.ts'
+import { JoinServer } from './join-server.ts'
 import { forwardedCaller, type LeaderProxy } from './leader-proxy.ts'
 import {
-  ANONYMOUS_BURST,
-  ANONYMOUS_CALLS_PER_SECOND,
   KEEPALIVE_TIME_MS,
-  KEEPALIVE_TIMEOUT_MS,
   LOCAL_KEEPALIVE_TIMEOUT_MS,
   MAX_CONNECTIONS_PER_NODE,
   MAX_MANAGER_SESSION_MEMORY_MB,
   MAX_MESSAGE_BYTES,
   MAX_REPLY_BYTES,
   MAX_SESSION_MEMORY_MB,
-  MAX_ANONYMOUS_MESSAGE_BYTES,
-  MAX_ANONYMOUS_STREAMS,
   MAX_STREAMS_PER_CONNECTION,
   MAX_WORKER_STREAMS,
 } from './limits.ts'
 import { OpenChanges } from './open-changes.ts'
-import { WARNINGS_BURST, WARNINGS_PER_SECOND, MAX_RATED_ADDRESSES } from '../../shared/peer/limits.ts'
 import { MAX_ALLOWANCE_MS } from '../../shared/base/delay-allowance.ts'
-import { RateLimit } from '../../shared/base/rate-limit.ts'
 import { TlsListener } from '../../shared/peer/listener.ts'
+import { WarningLimit } from '../../shared/peer/warning-limit.ts'
+
+/**
+ * Nodes never compress. grpc-js would create a decompressor for each message of five bytes, and has no option against
+ * that. It also hides the header from interceptors, so this reads a private field. If an update renames the field,
+ * every call is refused.
+ */
+const refuseCompression: ServerInterceptor = (_method, call) => {
+  if (Reflect.get(call, 'incomingEncoding') !== 'identity')
+    call.sendStatus({ code: status.UNIMPLEMENTED, details: 'compressed messages are not accepted' })
+  // eslint-disable-next-line @typescript-eslint/no-unsafe-class-instance-assignment -- a wrapper would only cost time
+  return call as ReturnType<ServerInterceptor>
+}
 
 const SERVER_OPTIONS: ServerOptions = {
+  interceptors: [refuseCompression],
   'grpc.max_receive_message_length': MAX_MESSAGE_BYTES,
   'grpc.max_send_message_length': MAX_REPLY_BYTES,
   'grpc.max_concurrent_streams': MAX_STREAMS_PER_CONNECTION,
@@ -51,28 +65,10 @@ const MANAGER_OPTIONS: ServerOptions = {
   'grpc-node.max_session_memory': MAX_MANAGER_SESSION_MEMORY_MB,
 }
 
-const ANONYMOUS_OPTIONS: ServerOptions = {
-  ...SERVER_OPTIONS,
-  'grpc.max_receive_message_length': MAX_ANONYMOUS_MESSAGE_BYTES,
-  'grpc.max_concurrent_streams': MAX_ANONYMOUS_STREAMS,
-  'grpc.keepalive_timeout_ms': KEEPALIVE_TIMEOUT_MS,
-}
-
 /** Creates a server for connections that are decrypted already. */
 function innerServer(options: ServerOptions): { readonly server: Server; readonly injector: ConnectionInjector } {
   const server = new Server(options)
   return { server, injector: server.createConnectionInjector(ServerCredentials.createInsecure()) }
-}
-
-/** Responds to the first call of a dockerd that wants to join. Its user sees this text. */
-function explainToDockerd(server: Server): void {
-  const details =
-    'this is a cluster of Essaim, which dockerd cannot join, because their nodes use other protocols. ' +
-    'Install Essaim on this machine and join with "essaim swarm join"; "essaim migrate" brings your stacks over'
-  const refuse: handleUnaryCall<unknown, never> = (_call, respond) =>
-    respond({ code: status.FAILED_PRECONDITION, details })
-  const nothing = (): Buffer => Buffer.alloc(0)
-  server.register('/docker.swarmkit.v1.CA/GetRootCACertificate', refuse, nothing, nothing, 'unary')
 }
 
 export interface ControlServerComponents {
@@ -97,12 +93,12 @@ export class ControlServer {
   readonly #servers = {
     manager: innerServer(MANAGER_OPTIONS),
     worker: innerServer({ ...SERVER_OPTIONS, 'grpc.max_concurrent_streams': MAX_WORKER_STREAMS }),
-    anonymous: innerServer(ANONYMOUS_OPTIONS),
   }
+  readonly #joinServer: JoinServer
   /** Connections with a call that only managers may make. */
   readonly #privileged = new WeakSet<TLSSocket>()
   /** By `address:port`, which is how grpc-js names the connection of a call. */
-  readonly #connections = new Map<string, { readonly socket: TLSSocket; readonly client: Handshake }>()
+  readonly #connections = new Map<string, { readonly socket: TLSSocket; readonly identity: NodeIdentity }>()
   readonly #openChanges = new OpenChanges()
   readonly #at: { readonly host: string; readonly port: number }
   readonly #components: ControlServerComponents
@@ -117,6 +113,7 @@ export class ControlServer {
         credentials: components.credentials,
         clock: components.clock,
         logger: components.logger,
+        isRemoved: (nodeId) => components.isRemoved(nodeId),
         onConnection: (socket, client) => this.#accept(socket, client),
       },
       {
@@ -127,31 +124,26 @@ export class ControlServer {
       },
     )
     this.#at = options
-    const rate = new RateLimit(components, {
-      perSecond: ANONYMOUS_CALLS_PER_SECOND,
-      burst: ANONYMOUS_BURST,
-      maxKeys: MAX_RATED_ADDRESSES,
-    })
-    const warnings = new RateLimit(components, {
-      perSecond: WARNINGS_PER_SECOND,
-      burst: WARNINGS_BURST,
-      maxKeys: MAX_RATED_ADDRESSES,
-    })
+    const warnings = new WarningLimit(components)
     const adapter: AdapterComponents = {
       logger: components.logger,
       openChanges: this.#openChanges,
       mayWarn: (about) => warnings.take(about),
       identify: (call) => this.#identify(call),
-      admitAnonymous: (address) => rate.take(address),
       onLeader: (method, request, call, serveHere) => components.leaderProxy.serve(method, request, call, serveHere),
     }
     for (const { server } of Object.values(this.#servers))
       for (const service of components.services) addService(server, service, adapter)
-    explainToDockerd(this.#servers.anonymous.server)
+    this.#joinServer = new JoinServer({
+      ...adapter,
+      clock: components.clock,
+      services: components.services,
+      logRefusal: (address, reason) => this.#listener.logRefusal(address, reason),
+    })
   }
 
   start(): Promise<void> {
-    // By default, grpc-js prints each invalid header of any client in full. Any client could fill the disk.
+    // By default, grpc-js prints each invalid header in full. Any worker could fill the disk.
     setLogger({
       error: (...parts: unknown[]) => this.#components.logger.debug({ parts }, 'message of the gRPC library'),
     })
@@ -185,6 +177,15 @@ export class ControlServer {
 
   #accept(socket: TLSSocket, client: Handshake): void {
     const address = `${socket.remoteAddress ?? ''}:${String(socket.remotePort ?? 0)}`
+    if (client.kind === 'anonymous') this.#joinServer.serve(socket, { address, refused: undefined })
+    else if (client.kind === 'refused')
+      this.#joinServer.serve(socket, { address, refused: unauthenticated('certificate-refused', client.reason) })
+    else if (this.#components.isRemoved(client.identity.nodeId))
+      this.#joinServer.serve(socket, { address, refused: nodeRemoved(client.identity.nodeId) })
+    else this.#serveNode(socket, address, client.identity)
+  }
+
+  #serveNode(socket: TLSSocket, address: string, identity: NodeIdentity): void {
     // Two connections can share the client's address and port if they lead to different addresses of this machine. The
     // calls of one would then get the permissions of the other.
     if (this.#connections.has(address)) {
@@ -192,22 +193,19 @@ export class ControlServer {
       socket.destroy()
       return
     }
-    this.#connections.set(address, { socket, client })
+    this.#connections.set(address, { socket, identity })
     socket.once('close', () => this.#connections.delete(address))
-    const isNode = client.kind === 'node' && !this.#components.isRemoved(client.identity.nodeId)
-    this.#servers[isNode ? client.identity.role : 'anonymous'].injector.injectConnection(socket)
+    this.#servers[identity.role].injector.injectConnection(socket)
   }
 
   #identify(call: IncomingCall): { readonly caller: RpcCaller; readonly forwardedBy?: string } {
     const address = call.getPeer()
     const connection = this.#connections.get(address)
     if (!connection) throw unauthenticated('connection-gone', 'the connection has ended')
-    const { socket, client } = connection
-    if (client.kind === 'refused') throw unauthenticated('certificate-refused', client.reason)
-    if (client.kind === 'anonymous') return { caller: { kind: 'anonymous', address } }
-    const { nodeId } = client.identity
+    const { socket, identity } = connection
+    const { nodeId } = identity
     const standing = this.#components.isRemoved(nodeId) ? 'removed' : (this.#components.roleOf(nodeId) ?? 'worker')
-    const role = currentRole(client.identity, standing)
+    const role = currentRole(identity, standing)
     if (role === 'manager' && ruleOf(call.getPath())?.callers.includes('worker') !== true) this.#privileged.add(socket)
     const direct: RpcCaller = { kind: 'node', nodeId, role, address }
     // Only a manager may forward calls of other clients.
@@ -239,7 +237,6 @@ export class LocalServer {
       // No client is refused here, because only root can open the socket.
       mayWarn: () => true,
       identify: ({ metadata }) => ({ caller: forwardedCaller(metadata) ?? { kind: 'local' } }),
-      admitAnonymous: () => false,
       ...(leaderProxy ? { onLeader: leaderProxy.serve.bind(leaderProxy) } : {}),
     }
     for (const service of services) addService(this.#server, service, adapter)

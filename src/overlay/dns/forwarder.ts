@@ -226,14 +226,18 @@ export class DnsFrameReader {
   #held = Buffer.alloc(0)
 
   push(chunk: Buffer): readonly Buffer[] {
+    return [...this.read(chunk)]
+  }
+
+  /** Like `push`, but cuts each message only when it is needed. One chunk can have tens of thousands. */
+  *read(chunk: Buffer): Generator<Buffer> {
     this.#held = Buffer.concat([this.#held, chunk])
-    const frames: Buffer[] = []
     while (this.#held.length >= 2) {
       const end = 2 + this.#held.readUInt16BE(0)
       if (this.#held.length < end) break
-      frames.push(this.#held.subarray(2, end))
+      const frame = this.#held.subarray(2, end)
       this.#held = this.#held.subarray(end)
+      yield frame
     }
-    return frames
   }
 }

@@ -2,12 +2,13 @@
  * Serves DNS at 127.0.0.11 in the network namespaces of containers. One object serves two sockets for each sandbox.
  *
  * The kernel thread creates the sockets in the namespaces. An open socket keeps its namespace alive, so `detach` must
- * be called before a namespace is removed. Malformed packets are dropped.
+ * be called before a namespace is removed. Malformed packets are dropped, and end their TCP connection.
  */
 import { once } from 'node:events'
 import { createSocket, type Socket as UdpSocket } from 'node:dgram'
 import { createServer, type Server, type Socket as TcpSocket } from 'node:net'
 import { setImmediate as nextTurn } from 'node:timers/promises'
+import type { DecodedPacket } from 'dns-packet'
 import type { Clock } from '../../shared/base/clock.ts'
 import { messageOf } from '../../shared/base/errors.ts'
 import type { Logger } from '../../shared/base/logger.ts'
@@ -62,7 +63,9 @@ export class DnsServer {
     udp.on('message', (message, peer) => {
       // Port 0 cannot receive a response (RFC 768), but a container can send from it.
       if (peer.port === 0) return
-      void this.#respond(containerId, message, 'udp', (response) => {
+      const query = parseQuery(message)
+      if (query === undefined) return
+      void this.#respond(containerId, { message, query }, 'udp', (response) => {
         // The sockets may have been closed while the query was running.
         if (this.#sockets.get(containerId)?.udp === udp) udp.send(response, peer.port, peer.address, () => undefined)
       })
@@ -107,7 +110,7 @@ export class DnsServer {
     socket.setTimeout(TCP_IDLE_MS, () => socket.destroy())
     socket.on('data', (chunk: Buffer) => {
       socket.pause()
-      void this.#respondToEach(containerId, socket, frames.push(chunk)).then(() => socket.resume())
+      void this.#respondToEach(containerId, socket, frames.read(chunk)).then(() => socket.resume())
     })
   }
 
@@ -115,10 +118,13 @@ export class DnsServer {
    * Responds several messages concurrently. Stops while the client does not read the responses, and lets other work run
    * after each message.
    */
-  async #respondToEach(containerId: string, socket: TcpSocket, messages: readonly Buffer[]): Promise<void> {
+  async #respondToEach(containerId: string, socket: TcpSocket, messages: Iterable<Buffer>): Promise<void> {
     for (const message of messages) {
       if (socket.destroyed) return
-      void this.#respond(containerId, message, 'tcp', (response) => {
+      const query = parseQuery(message)
+      // An empty message has two bytes, so a client could otherwise cause much work with little data.
+      if (query === undefined) return void socket.destroy()
+      void this.#respond(containerId, { message, query }, 'tcp', (response) => {
         if (!socket.destroyed) socket.write(toFrame(response))
       })
       await nextTurn()
@@ -129,14 +135,13 @@ export class DnsServer {
   /** Passes the response to `send`, if there is one. Never rejects, also when `send` throws. */
   async #respond(
     containerId: string,
-    message: Buffer,
+    { message, query }: { readonly message: Buffer; readonly query: DecodedPacket },
     transport: DnsTransport,
     send: (response: Buffer) => void,
   ): Promise<void> {
     try {
       const sandbox = this.#source.sandbox(containerId)
-      const query = parseQuery(message)
-      if (sandbox === undefined || query === undefined) return
+      if (sandbox === undefined) return
       const response = resolveLocally(query, this.#source.names(), sandbox, {
         next: () => (this.#turn = (this.#turn + 1) % 65_536),
       })

@@ -6,14 +6,15 @@
 export interface PendingConnection {
   readonly remoteAddress?: string | undefined
   readonly remotePort?: number | undefined
+  readonly localAddress?: string | undefined
   destroy(): unknown
   once(event: 'close', listener: () => void): unknown
 }
 
 export class PendingConnections<S extends PendingConnection> {
   readonly #most: number
-  /** Connections by remote address and port, oldest first. */
-  readonly #waiting = new Map<string, Map<number, S>>()
+  /** Connections by remote address and key, oldest first. */
+  readonly #waiting = new Map<string, Map<string, S>>()
   #size = 0
 
   constructor(most: number) {
@@ -29,32 +30,36 @@ export class PendingConnections<S extends PendingConnection> {
    * closed to make room, or undefined.
    */
   add(socket: S): string | undefined {
-    const { address, port } = endOf(socket)
-    const same = this.#waiting.get(address) ?? new Map<number, S>()
+    const { address, key } = endOf(socket)
+    const same = this.#waiting.get(address) ?? new Map<string, S>()
     this.#waiting.set(address, same)
-    if (!same.has(port)) this.#size += 1
-    same.set(port, socket)
+    if (!same.has(key)) this.#size += 1
+    same.set(key, socket)
     socket.once('close', () => {
-      if (this.#waiting.get(address)?.get(port) === socket) this.#remove(address, port)
+      if (this.#waiting.get(address)?.get(key) === socket) this.#remove(address, key)
     })
     return this.#size > this.#most ? this.#makeRoom() : undefined
   }
 
   /**
    * Removes a connection that has authenticated itself. `socket` may be the TLS socket on top of the added TCP socket,
-   * because both have the same remote address and port.
+   * because both have the same addresses and ports.
    */
   known(socket: Omit<PendingConnection, 'destroy' | 'once'>): void {
-    const { address, port } = endOf(socket)
-    this.#remove(address, port)
+    const { address, key } = endOf(socket)
+    this.#remove(address, key)
   }
 
   destroyAll(): void {
-    for (const same of this.#waiting.values()) for (const socket of same.values()) socket.destroy()
+    for (const socket of this) socket.destroy()
+  }
+
+  *[Symbol.iterator](): Iterator<S> {
+    for (const same of this.#waiting.values()) yield* same.values()
   }
 
   #makeRoom(): string {
-    let most: readonly [string, Map<number, S>] | undefined
+    let most: readonly [string, Map<string, S>] | undefined
     for (const each of this.#waiting) if (most === undefined || each[1].size > most[1].size) most = each
     if (most === undefined) throw new Error('no address has pending connections')
     const [address, same] = most
@@ -65,17 +70,18 @@ export class PendingConnections<S extends PendingConnection> {
     return address
   }
 
-  #remove(address: string, port: number): void {
+  #remove(address: string, key: string): void {
     const same = this.#waiting.get(address)
-    if (same?.delete(port) !== true) return
+    if (same?.delete(key) !== true) return
     this.#size -= 1
     if (same.size === 0) this.#waiting.delete(address)
   }
 }
 
-function endOf({ remoteAddress, remotePort }: Omit<PendingConnection, 'destroy' | 'once'>): {
+/** Two connections can come from the same address and port if they lead to different addresses of this machine. */
+function endOf({ remoteAddress, remotePort, localAddress }: Omit<PendingConnection, 'destroy' | 'once'>): {
   readonly address: string
-  readonly port: number
+  readonly key: string
 } {
-  return { address: remoteAddress ?? '', port: remotePort ?? 0 }
+  return { address: remoteAddress ?? '', key: `${remotePort ?? 0} ${localAddress ?? ''}` }
 }

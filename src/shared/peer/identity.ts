@@ -6,7 +6,7 @@
  */
 import type { PeerCertificate, TLSSocket } from 'node:tls'
 import { refusalOfCertificate } from '../base/certificate-chain.ts'
-import { permissionDenied } from '../base/errors.ts'
+import { permissionDenied, type EssaimError } from '../base/errors.ts'
 
 const WORKER_UNIT = 'swarm-worker'
 export const MANAGER_UNIT = 'swarm-manager'
@@ -79,7 +79,10 @@ export type Standing = NodeRoleName | 'removed'
  * @throws permission-denied `node-removed`
  */
 export function currentRole({ nodeId, role }: NodeIdentity, standing: Standing): NodeRoleName {
-  if (standing === 'removed')
-    throw permissionDenied('node-removed', `node ${nodeId} was removed from the swarm`, { facts: { nodeId } })
+  if (standing === 'removed') throw nodeRemoved(nodeId)
   return role === 'manager' ? standing : 'worker'
+}
+
+export function nodeRemoved(nodeId: string): EssaimError {
+  return permissionDenied('node-removed', `node ${nodeId} was removed from the swarm`, { facts: { nodeId } })
 }

@@ -1,26 +1,26 @@
-/** Limits for the clients of the control port and the node port. Each is far above what a healthy node needs. */
+/** Limits for the clients of a node's ports. Each is far above what a healthy node needs. */
 
 /** 10,000 agents with two connections each, if there is only one manager. */
 export const MAX_CONNECTIONS = 24_000
 /**
- * Limit of connections with an unfinished handshake. Beyond it, the address with the most of them loses its oldest, so
- * that a flood from one client does not block the others.
+ * Limit of connections that have not shown a node's certificate, also those in their handshake. Beyond it, the address
+ * with the most of them loses its oldest, so that a flood from one client does not block the others.
  */
-export const MAX_HANDSHAKES = 256
+export const MAX_STRANGERS = 512
 /** An overloaded node needs many seconds. Refusing it earlier would only make it begin again. */
 export const HANDSHAKE_TIMEOUT_MS = 30_000
 /**
- * Limit of connections without a certificate, from all addresses together. A client with thousands of addresses must
- * not use up the connections that nodes need.
+ * On any port, a stranger's connection is closed after this time. The methods for joining respond within the timeouts
+ * for finding and asking the leader, so no client needs longer.
  */
-export const MAX_ANONYMOUS_CONNECTIONS = 1_024
+export const STRANGER_LIFE_MS = 120_000
 /**
- * The two methods without a certificate respond within the timeouts for finding and asking the leader, so no client
- * needs a longer connection.
+ * On any port, a stranger's connection is closed when it has sent more, including the records of TLS. A handshake takes
+ * about 3 KiB. A refused node may send HTTP/2's first window of 64 KiB before it reads why it is refused.
  */
-export const ANONYMOUS_CONNECTION_LIFE_MS = 120_000
-/** Limit of connections without a certificate from one address. Many nodes may join from behind the same address. */
-export const MAX_ANONYMOUS_CONNECTIONS_PER_ADDRESS = 64
+export const MAX_STRANGER_BYTES = 96 * 1024
+/** Interval at which these two limits are checked. */
+export const STRANGER_CHECK_MS = 50
 /**
  * Limits log lines about the same refusal of one address: three in a burst, then one in ten minutes. A refused node
  * retries for ever.

@@ -3,30 +3,19 @@
  * identity.
  *
  * It handles the sockets itself for four reasons. Certificates are optional, because two methods need none. An invalid
- * certificate is reported to the client and in the log. The number of handshakes is limited. And the server's
+ * certificate is reported to the client and in the log. Strangers are limited. And the server's
  * certificate can change while it runs.
  */
 import type { Socket } from 'node:net'
 import { createServer, type Server, type TLSSocket } from 'node:tls'
 import { parseCertificates, isIssuedBy } from '../base/certificate-chain.ts'
-import type { Clock, Timer } from '../base/clock.ts'
+import type { Clock } from '../base/clock.ts'
 import { messageOf, systemErrorCode } from '../base/errors.ts'
 import type { Logger } from '../base/logger.ts'
-import { PendingConnections } from '../base/pending-connections.ts'
-import { RateLimit } from '../base/rate-limit.ts'
 import type { CredentialSource } from './credentials.ts'
 import { identifyClient, type Handshake } from './identity.ts'
-import {
-  ANONYMOUS_CONNECTION_LIFE_MS,
-  WARNINGS_BURST,
-  WARNINGS_PER_SECOND,
-  HANDSHAKE_TIMEOUT_MS,
-  MAX_ANONYMOUS_CONNECTIONS,
-  MAX_ANONYMOUS_CONNECTIONS_PER_ADDRESS,
-  MAX_CONNECTIONS,
-  MAX_HANDSHAKES,
-  MAX_RATED_ADDRESSES,
-} from './limits.ts'
+import { HANDSHAKE_TIMEOUT_MS, MAX_CONNECTIONS, MAX_STRANGERS } from './limits.ts'
+import { Strangers } from './strangers.ts'
 import { useSmallSegments } from './tcp.ts'
 import { toSecureOptions } from './tls.ts'
 
@@ -35,6 +24,8 @@ export interface TlsListenerComponents {
   readonly clock: Clock
   readonly logger: Logger
   onConnection(socket: TLSSocket, client: Handshake): void
+  /** Returns true for a node that counts as a stranger although its certificate is valid. */
+  isRemoved?(nodeId: string): boolean
   /** Receives the server name of each handshake that has one. */
   onServerName?(name: string): void
 }
@@ -53,23 +44,16 @@ export class TlsListener {
   readonly #options: TlsListenerOptions
   readonly #server: Server
   readonly #clients = new Map<TLSSocket, Handshake>()
-  readonly #anonymous = new Map<string, number>()
-  readonly #anonymousSockets = new PendingConnections<TLSSocket>(MAX_ANONYMOUS_CONNECTIONS)
   /** The connections of each node, oldest first. */
   readonly #byNode = new Map<string, Set<TLSSocket>>()
-  readonly #warnings: RateLimit
-  readonly #handshakes = new PendingConnections<Socket>(MAX_HANDSHAKES)
+  readonly #strangers: Strangers
+  readonly #relayed = new Set<Socket>()
   #unsubscribe: () => void = () => undefined
 
   constructor(components: TlsListenerComponents, options: TlsListenerOptions) {
     this.#components = components
     this.#options = options
-    // Limited, so that a port scanner cannot fill the log.
-    this.#warnings = new RateLimit(components, {
-      perSecond: WARNINGS_PER_SECOND,
-      burst: WARNINGS_BURST,
-      maxKeys: MAX_RATED_ADDRESSES,
-    })
+    this.#strangers = new Strangers(components, { name: options.name, maxConnections: MAX_STRANGERS })
     this.#server = createServer({
       ...toSecureOptions(components.credentials.current()),
       requestCert: true,
@@ -119,7 +103,8 @@ export class TlsListener {
   /** Stops listening and closes all connections. */
   async stop(): Promise<void> {
     this.#unsubscribe()
-    this.#handshakes.destroyAll()
+    this.#strangers.close()
+    for (const socket of this.#relayed) socket.destroy()
     for (const socket of this.#clients.keys()) socket.destroy()
     if (!this.#server.listening) return
     await new Promise<void>((resolve) => this.#server.close(() => resolve()))
@@ -130,8 +115,9 @@ export class TlsListener {
     return typeof address === 'object' && address !== null ? address.port : 0
   }
 
-  /** Serves a connection that did not come through the port, such as one through a relay. */
+  /** Serves a connection through a relay. It is no stranger's, because the manager has authenticated its client. */
   accept(socket: Socket): void {
+    this.#relayed.add(socket.once('close', () => this.#relayed.delete(socket)))
     this.#server.emit('connection', socket)
   }
 
@@ -153,19 +139,17 @@ export class TlsListener {
   }
 
   #onRaw(socket: Socket): void {
-    const crowded = this.#handshakes.add(socket)
-    if (crowded !== undefined) this.logRefusal(crowded, 'too many handshakes at a time')
+    if (!this.#relayed.has(socket)) this.#strangers.add(socket)
     // A reset during the handshake is handled by `tlsClientError`.
     socket.on('error', () => undefined)
   }
 
   #onSecure(socket: TLSSocket): void {
     const client = identifyClient(socket, { clusterId: this.#options.clusterId })
-    this.#handshakes.known(socket)
     socket.on('error', () => undefined)
     if (client.kind === 'refused') this.logRefusal(socket.remoteAddress, client.reason)
-    if (client.kind === 'node') this.#admitNode(socket, client.identity.nodeId)
-    else if (!this.#admitAnonymous(socket)) return
+    if (client.kind === 'node' && this.#components.isRemoved?.(client.identity.nodeId) !== true)
+      this.#admitNode(socket, client.identity.nodeId)
     this.#clients.set(socket, client)
     socket.once('close', () => this.#clients.delete(socket))
     this.#components.onConnection(socket, client)
@@ -176,6 +160,7 @@ export class TlsListener {
    * it.
    */
   #admitNode(socket: TLSSocket, nodeId: string): void {
+    this.#strangers.known(socket)
     const own = this.#byNode.get(nodeId) ?? new Set<TLSSocket>()
     this.#byNode.set(nodeId, own.add(socket))
     socket.once('close', () => {
@@ -189,34 +174,8 @@ export class TlsListener {
     oldest.destroy()
   }
 
-  /**
-   * Accepts a connection without a valid certificate. Such connections are limited per address and in total, and closed
-   * after a short time.
-   */
-  #admitAnonymous(socket: TLSSocket): boolean {
-    const address = socket.remoteAddress ?? ''
-    const count = (this.#anonymous.get(address) ?? 0) + 1
-    if (count > MAX_ANONYMOUS_CONNECTIONS_PER_ADDRESS) {
-      this.logRefusal(address, 'too many connections without a valid certificate')
-      socket.destroy()
-      return false
-    }
-    this.#anonymous.set(address, count)
-    const crowded = this.#anonymousSockets.add(socket)
-    if (crowded !== undefined) this.logRefusal(crowded, 'too many connections without a valid certificate')
-    const end: Timer = this.#components.clock.after(ANONYMOUS_CONNECTION_LIFE_MS, () => socket.destroy())
-    socket.once('close', () => {
-      end.clear()
-      const left = (this.#anonymous.get(address) ?? 1) - 1
-      if (left > 0) this.#anonymous.set(address, left)
-      else this.#anonymous.delete(address)
-    })
-    return true
-  }
-
-  /** Logs a refusal. `kind` identifies it for the rate limit if `reason` contains details that differ each time. */
+  /** See `Strangers.logRefusal`. */
   logRefusal(address: string | undefined, reason: string, kind = reason): void {
-    if (!this.#warnings.take(`${address ?? ''} ${kind}`)) return
-    this.#components.logger.warn({ address, reason }, `connection to the ${this.#options.name} refused`)
+    this.#strangers.logRefusal(address, reason, kind)
   }
 }

@@ -6,7 +6,9 @@ import { hostname } from 'node:os'
 import { join } from 'node:path'
 import { after, describe, test } from 'node:test'
 import { createApiServer } from '../../../src/api/server.ts'
+import { systemClock } from '../../../src/shared/base/clock.ts'
 import { silentLogger } from '../../../src/shared/base/logger.ts'
+import { MAX_STRANGER_BYTES } from '../../../src/shared/peer/limits.ts'
 import { openListeners } from '../../../src/daemon/serve-api/listeners.ts'
 import { Machine } from '../../kit/daemon-under-test.ts'
 import { closeFd, listenOn, listenOnPort, NotifySocket } from './raw-sockets.ts'
@@ -40,7 +42,10 @@ describe('unix sockets', () => {
     })
     const api = createApiServer({ routes: [], logger: silentLogger }, { version: '1' })
     const tls = { enabled: undefined, verify: false, caFile: '', certFile: '', keyFile: '' }
-    const listeners = await openListeners({ hosts: [`unix://${socket}`], group: '', tls }, api, silentLogger)
+    const listeners = await openListeners({ hosts: [`unix://${socket}`], group: '', tls }, api, {
+      clock: systemClock(),
+      logger: silentLogger,
+    })
     t.after(() => listeners.close())
     assert.deepEqual([modeOf(socket), modeOf(other)], ['600', '755'])
   })
@@ -194,6 +199,12 @@ describe('TCP', () => {
       assert.doesNotMatch(refused.text, /OK/)
     }
     assert.equal(curl('http://127.0.0.1:4004/_ping').text, 'Client sent an HTTP request to an HTTPS server.')
+    // A verified client may send more than a stranger.
+    const body = join(machine.directory, 'large.json')
+    writeFileSync(body, '{"Name": "large"}'.padEnd(4 * MAX_STRANGER_BYTES))
+    const verified = ['--cacert', own.ca, '--cert', own.client.cert, '--key', own.client.key]
+    const slowly = ['--limit-rate', '300k', '--json', `@${body}`]
+    assert.match(curl(...verified, ...slowly, 'https://127.0.0.1:4004/volumes/create').text, /"Name":"large"/)
     // The client refuses a server certificate from another CA.
     assert.notEqual(curl('--cacert', foreign.ca, '--cert', own.client.cert, '--key', own.client.key, url).status, 0)
     assert.equal(curl('--cacert', own.ca, '--cert', own.client.cert, '--key', own.client.key, url).text, 'OK')

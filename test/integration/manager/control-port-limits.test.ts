@@ -19,7 +19,7 @@ import {
   type NodeCredentials,
 } from '../../../src/manager/rpc/index.ts'
 import { MAX_CONNECTIONS_PER_NODE } from '../../../src/manager/rpc/limits.ts'
-import { MAX_ANONYMOUS_CONNECTIONS_PER_ADDRESS, MAX_HANDSHAKES } from '../../../src/shared/peer/limits.ts'
+import { MAX_STRANGERS } from '../../../src/shared/peer/limits.ts'
 import {
   frame,
   FrameType,
@@ -220,24 +220,14 @@ describe('the control port', () => {
     for (const socket of rest) socket.destroy()
   })
 
-  test('the control port limits the connections without a certificate per address', async () => {
-    const strangers: TLSSocket[] = []
-    for (let each = 0; each < MAX_ANONYMOUS_CONNECTIONS_PER_ADDRESS; each += 1) strangers.push(await dial())
-    await cut(await dial())
-    await isServed()
-    assert.equal(strangers.filter((socket) => socket.destroyed).length, 0)
-    for (const socket of strangers) socket.destroy()
-    for (const socket of strangers) if (!socket.closed) await once(socket, 'close')
-  })
-
   test('the control port serves nodes while another address opens idle connections', async () => {
-    const silent = Array.from({ length: MAX_HANDSHAKES + 40 }, () =>
+    const silent = Array.from({ length: MAX_STRANGERS + 40 }, () =>
       connect(server.port, HOST).on('error', () => undefined),
     )
     opened.push(...silent)
     await Promise.all(silent.map((socket) => once(socket, 'connect')))
     await isServed()
-    assert.ok(warnings.some((line) => line.includes('too many handshakes')))
+    assert.ok(warnings.some((line) => line.includes('too many connections without authentication')))
     for (const socket of silent) socket.destroy()
   })
 

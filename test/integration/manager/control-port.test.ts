@@ -72,6 +72,7 @@ async function leaf(
   }
 }
 
+const PERMISSION_DENIED = '7'
 const UNAUTHENTICATED = '16'
 
 /** Calls `GetCluster` without a gRPC client, and returns the status of a refusal. */
@@ -200,10 +201,11 @@ describe('the control port', () => {
     await assert.rejects(getCluster(anonymous()), { code: 'certificate-required' })
   })
 
-  test('the control port reads no large request of an unknown client or of a removed node', async () => {
+  test('the control port tells an unknown client or a removed node why it is refused, also for a large request', async () => {
     removed.add('outcast')
-    for (const as of [anonymous(), await leaf(root, { role: 'worker', nodeId: 'outcast' })])
-      await assert.rejects(call(as, ControlService.getCluster, { reference: 'x'.repeat(100_000) }), /larger than max/)
+    const large = (as: NodeCredentials) => call(as, ControlService.getCluster, { reference: 'x'.repeat(100_000) })
+    await assert.rejects(large(anonymous()), { code: 'certificate-required' })
+    await assert.rejects(large(await leaf(root, { role: 'worker', nodeId: 'outcast' })), { code: 'node-removed' })
   })
 
   test('a false manager that adds its own root to the real one gets no join token', async (t) => {
@@ -310,11 +312,12 @@ describe('the control port', () => {
     assert.equal(await statusOf(stranger), UNAUTHENTICATED)
   })
 
-  test('the control port does not print the invalid headers of a stranger', async (t) => {
+  test('the control port does not print the invalid headers of a worker', async (t) => {
     const printed = t.mock.method(console, 'error', () => undefined)
-    const stranger = connectHttp2(`https://${address}`, { rejectUnauthorized: false })
-    t.after(() => stranger.destroy())
-    assert.equal(await statusOf(stranger, { 'not!valid': 'x' }), UNAUTHENTICATED)
+    const { certificate, privateKey } = await leaf(root, { role: 'worker' })
+    const worker = connectHttp2(`https://${address}`, { rejectUnauthorized: false, cert: certificate, key: privateKey })
+    t.after(() => worker.destroy())
+    assert.equal(await statusOf(worker, { 'not!valid': 'x' }), PERMISSION_DENIED)
     assert.equal(printed.mock.callCount(), 0)
   })
 

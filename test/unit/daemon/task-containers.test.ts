@@ -16,7 +16,7 @@ import { taskContainers } from '../../../src/daemon/node/task-containers.ts'
 import { ticketIssuer } from '../../../src/manager/ca/tickets.ts'
 import { RotatingCredentials } from '../../../src/shared/peer/credentials.ts'
 import type { PeerLayer } from '../../../src/shared/peer/index.ts'
-import { MAX_HANDSHAKES } from '../../../src/shared/peer/limits.ts'
+import { MAX_STRANGERS } from '../../../src/shared/peer/limits.ts'
 import { TestPeers } from '../../kit/peers.ts'
 import type { ImageService } from '../../../src/runtime/image/contract.ts'
 
@@ -161,10 +161,10 @@ describe('containers of tasks on another node', () => {
     const { port, hostname } = new URL(`tcp://${nodes.get('worker')!.address}`)
     let cut = 0
     const enough = Promise.withResolvers<undefined>()
-    const silent = Array.from({ length: 2 * MAX_HANDSHAKES }, () =>
+    const silent = Array.from({ length: 2 * MAX_STRANGERS }, () =>
       connect(Number(port), hostname)
         .on('error', () => undefined)
-        .on('close', () => (cut += 1) === MAX_HANDSHAKES && enough.resolve(undefined))
+        .on('close', () => (cut += 1) === MAX_STRANGERS && enough.resolve(undefined))
         .resume(),
     )
     try {

@@ -458,6 +458,19 @@ describe('the protocol', () => {
     }
   })
 
+  it('the DNS server closes a TCP connection at its first malformed message', { timeout: 60_000 }, async (t) => {
+    const source = { sandbox: () => alice, names: () => table, upstreams: () => [] }
+    const dns = new DnsServer({ source, clock: new ManualClock(), logger: silentLogger })
+    t.after(() => dns.close())
+    const tcp = openBoundSocket('tcp', '127.0.0.1', 0)
+    await dns.attach(alice.containerId, { udp: openBoundSocket('udp', '127.0.0.1', 0).fd, tcp: tcp.fd })
+    const query = toFrame(encode({ type: 'query', id: 7, flags: 256, questions: [{ type: 'A', name: 'bob' }] }))
+    const client = connect({ host: '127.0.0.1', port: tcp.port })
+    client.write(Buffer.concat([query, toFrame(Buffer.alloc(0)), query]))
+    const received = Buffer.concat((await client.toArray()) as Buffer[])
+    assert.equal(new DnsFrameReader().push(received).length, 1)
+  })
+
   it('the DNS server drops packets that are not queries', () => {
     assert.equal(parseQuery(Buffer.from('nonsense')), undefined)
     assert.equal(parseQuery(Buffer.alloc(0)), undefined)

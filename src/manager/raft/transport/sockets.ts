@@ -5,8 +5,8 @@
 import type { X509Certificate } from 'node:crypto'
 import net from 'node:net'
 import tls from 'node:tls'
-import { PendingConnections } from '../../../shared/base/pending-connections.ts'
 import { identifyClient, identityMismatch, parseIdentity } from '../../../shared/peer/identity.ts'
+import { Strangers, type StrangersComponents } from '../../../shared/peer/strangers.ts'
 import { useSmallSegments } from '../../../shared/peer/tcp.ts'
 import { connectTls, toSecureOptions } from '../../../shared/peer/tls.ts'
 import type { Member, PeerPolicy, RaftCredentials, RefusedNodes } from '../contract.ts'
@@ -66,7 +66,7 @@ export function connectTo(
 
 export interface RaftListener {
   readonly port: number
-  /** Marks a connection as identified, so that it is no longer closed in favour of newer ones. */
+  /** Marks a connection as identified, which lifts the limits for strangers. */
   known(socket: RaftSocket): void
   setCredentials(credentials: RaftCredentials): void
   close(): Promise<void>
@@ -79,6 +79,7 @@ export interface RaftListener {
 const MAX_PENDING = 128
 
 export function listenOn(
+  components: StrangersComponents,
   at: { readonly host: string; readonly port: number },
   credentials: RaftCredentials | undefined,
   onConnection: (socket: RaftSocket) => void,
@@ -113,11 +114,8 @@ export function listenOn(
     if (error.code !== 'ECONNRESET') onRefused(socket.remoteAddress ?? '', error.message)
   })
   const server = secure ?? net.createServer({ noDelay: true }, onConnection)
-  const pending = new PendingConnections<net.Socket>(MAX_PENDING)
-  server.on('connection', (socket: net.Socket) => {
-    const crowded = pending.add(socket)
-    if (crowded !== undefined) onRefused(crowded, 'too many unidentified connections')
-  })
+  const strangers = new Strangers(components, { name: 'raft port', maxConnections: MAX_PENDING })
+  server.on('connection', (socket: net.Socket) => strangers.add(socket))
   return new Promise((resolve, reject) => {
     server.once('error', reject)
     server.listen({ host: at.host, port: at.port }, () => {
@@ -129,10 +127,10 @@ export function listenOn(
       const bound = server.address() as net.AddressInfo
       resolve({
         port: bound.port,
-        known: (socket) => pending.known(socket),
+        known: (socket) => strangers.known(socket),
         setCredentials: (renewed) => secure?.setSecureContext(toSecureOptions(renewed)),
         close: () => {
-          pending.destroyAll()
+          strangers.close()
           return new Promise((closed) => server.close(() => closed()))
         },
       })

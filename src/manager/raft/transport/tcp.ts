@@ -5,7 +5,7 @@ import { parseCertificates, isIssuedBy } from '../../../shared/base/certificate-
 import { invalidArgument, messageOf, unavailable } from '../../../shared/base/errors.ts'
 import type { Clock, Timer } from '../../../shared/base/clock.ts'
 import type { Logger } from '../../../shared/base/logger.ts'
-import { RateLimit } from '../../../shared/base/rate-limit.ts'
+import { WarningLimit } from '../../../shared/peer/warning-limit.ts'
 import type { Random } from '../../../shared/base/random.ts'
 import { Hello, RaftFrame } from '../../../../proto/gen/raft.ts'
 import type { Member, PeerPolicy, RaftCredentials, RefusedNodes } from '../contract.ts'
@@ -39,8 +39,6 @@ const PROTOCOL_VERSION = 1
 const MAX_HELLO_BYTES = 4096
 /** Limit of snapshot connections from one member: one in use, and some that broke without this side noticing. */
 const MAX_SNAPSHOTS_PER_MEMBER = 4
-/** Limits log lines about refused connections: three in a burst, then one in ten minutes, for each address. */
-const WARNING_LIMIT = { perSecond: 1 / 600, burst: 3, maxKeys: 1024 }
 
 export interface TcpTransportOptions {
   readonly self: Member
@@ -72,18 +70,19 @@ class TcpTransport implements Transport {
   #checks: Timer | undefined
   /** Number of accepted snapshot connections, by member. */
   readonly #snapshots = new Map<number, number>()
-  readonly #warnings: RateLimit
+  readonly #warnings: WarningLimit
   #refused: RefusedNodes = { removed: [], demoted: {} }
 
   constructor(options: TcpTransportOptions) {
     this.#options = options
     this.#credentials = options.credentials
-    this.#warnings = new RateLimit(options, WARNING_LIMIT)
+    this.#warnings = new WarningLimit(options)
   }
 
   async start(events: TransportEvents): Promise<number> {
     this.#events = events
     this.#listener = await listenOn(
+      this.#options,
       this.#options.listen,
       this.#credentials,
       (socket) => this.#accept(socket),
