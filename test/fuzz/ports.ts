@@ -1,5 +1,6 @@
 /** Lists each port of a node, with the clients and the input that the fuzzer uses for it. */
 import fc from 'fast-check'
+import { WEBHOOK_PATH } from '../../src/shared/api-types/swarm.ts'
 import {
   FrameType,
   Flag,
@@ -26,6 +27,15 @@ import {
   type ApiRequest,
   type Identity,
 } from './corpus.ts'
+import {
+  DNS_FLOODS,
+  httpFloods,
+  STRANGER_GRPC_FLOODS,
+  TCP_FLOODS,
+  tlsFloods,
+  WORKER_GRPC_FLOODS,
+  type Flood,
+} from './floods.ts'
 import { anyProtobuf, deepProtobuf, corruptedBytes, corruptedJson, corruptedParts } from './mutations.ts'
 
 /** One connection, or one burst of datagrams. */
@@ -43,6 +53,8 @@ export interface PortKind {
   /** Where the attacker runs: outside the hosts, on the manager's host, or in the network of a container. */
   readonly from: 'outside' | 'manager' | 'container'
   cases(facts: PortFacts): fc.Arbitrary<Case>
+  /** Every TCP port that a client reaches without authentication has floods. */
+  readonly floods?: readonly Flood[]
 }
 
 export interface PortFacts {
@@ -121,10 +133,10 @@ function grpc(identity: Identity): fc.Arbitrary<readonly Buffer[]> {
 
 // HTTP/1: the Engine API, blobs, metrics.
 
-function written({ method, path }: ApiRequest, body: Buffer | undefined, more = ''): Buffer {
+function written({ method, path }: ApiRequest, host: string, body: Buffer | undefined, more = ''): Buffer {
   const length = body === undefined ? '' : `Content-Type: application/json\r\nContent-Length: ${body.length}\r\n`
   return Buffer.concat([
-    Buffer.from(`${method} ${encodeURI(path)} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n${length}${more}\r\n`),
+    Buffer.from(`${method} ${encodeURI(path)} HTTP/1.1\r\nHost: ${host}\r\nConnection: close\r\n${length}${more}\r\n`),
     body ?? Buffer.alloc(0),
   ])
 }
@@ -143,7 +155,7 @@ const HEADERS = [
 ]
 
 /** The method is never changed and corrupted paths name no existing object, so no request can stop anything. */
-function http(requests: readonly ApiRequest[]): fc.Arbitrary<readonly Buffer[]> {
+function http(requests: readonly ApiRequest[], host = 'x'): fc.Arbitrary<readonly Buffer[]> {
   const request = fc.constantFrom(...requests).chain((each) => {
     const sent = each.body === undefined ? fc.constant(undefined) : corruptedJson(each.body)
     const query = fc
@@ -154,7 +166,7 @@ function http(requests: readonly ApiRequest[]): fc.Arbitrary<readonly Buffer[]> 
       .map(([name, value]) => `${each.path}${each.path.includes('?') ? '&' : '?'}${name}=${value}`)
     return fc
       .tuple(sent, fc.option(query, { nil: each.path }), fc.option(fc.constantFrom(...HEADERS), { freq: 4, nil: '' }))
-      .map(([bytes, path, more]) => written({ ...each, path }, bytes, more))
+      .map(([bytes, path, more]) => written({ ...each, path }, host, bytes, more))
   })
   return fc.oneof(
     { weight: 6, arbitrary: asPart(request) },
@@ -198,6 +210,9 @@ const METRICS: readonly ApiRequest[] = [
   { method: 'POST', path: '/metrics', body: {} },
 ]
 
+export const DASHBOARD_DOMAIN = 'cluster.test'
+const WEBHOOK = `${WEBHOOK_PATH}${'a'.repeat(25)}/${'b'.repeat(25)}`
+
 /** Adds the length prefix of DNS over TCP. */
 const withLength = (message: Buffer): Buffer =>
   Buffer.concat([Buffer.from([message.length >> 8, message.length & 255]), message])
@@ -239,16 +254,50 @@ export const PORTS = {
   },
   'api-tcp': { transport: 'tcp', identity: 'local', from: 'manager', cases: () => plain(http(API_REQUESTS)) },
   'api-tls': { transport: 'tls', identity: 'local', from: 'manager', cases: () => tls(undefined, http(API_REQUESTS)) },
-  'control-stranger': control('stranger'),
-  'control-worker': control('worker'),
+  'api-stranger': {
+    transport: 'tls',
+    identity: 'stranger',
+    from: 'manager',
+    cases: () => tls(undefined, http(API_REQUESTS)),
+    floods: [...tlsFloods(''), ...httpFloods('', 'GET /info')],
+  },
+  'users-stranger': {
+    transport: 'tls',
+    identity: 'stranger',
+    from: 'outside',
+    cases: () => tls(undefined, http(API_REQUESTS)),
+    floods: [...tlsFloods(''), ...httpFloods('', 'GET /info')],
+  },
+  webhooks: {
+    transport: 'tcp',
+    identity: 'stranger',
+    from: 'outside',
+    cases: () => plain(http([{ method: 'POST', path: WEBHOOK, body: {} }])),
+    floods: [...TCP_FLOODS, ...httpFloods(undefined, `POST ${WEBHOOK}`)],
+  },
+  dashboard: {
+    transport: 'tls',
+    identity: 'stranger',
+    from: 'outside',
+    cases: () => tls(undefined, http([{ method: 'POST', path: '/login', body: { Code: 'x' } }], DASHBOARD_DOMAIN)),
+    floods: [...tlsFloods(''), ...httpFloods('', 'GET /v1.50/info', DASHBOARD_DOMAIN)],
+  },
+  'control-stranger': { ...control('stranger'), floods: [...STRANGER_GRPC_FLOODS, ...tlsFloods('h2')] },
+  'control-worker': { ...control('worker'), floods: WORKER_GRPC_FLOODS },
   'control-manager': control('manager'),
   'manager-socket': { transport: 'tcp', identity: 'local', from: 'manager', cases: () => plain(grpc('local')) },
-  'raft-stranger': raft('stranger'),
+  'raft-stranger': { ...raft('stranger'), floods: tlsFloods('') },
   'raft-worker': raft('worker'),
   'raft-manager': raft('manager'),
-  'blobs-stranger': blobs('stranger'),
+  'blobs-stranger': { ...blobs('stranger'), floods: tlsFloods('') },
   'blobs-worker': blobs('worker'),
-  metrics: { transport: 'tcp', identity: 'local', from: 'manager', cases: () => plain(http(METRICS)) },
+  metrics: {
+    transport: 'tcp',
+    identity: 'local',
+    from: 'manager',
+    cases: () => plain(http(METRICS)),
+    floods: [...TCP_FLOODS, ...httpFloods(undefined, 'GET /metrics')],
+  },
   'dns-udp': {
     transport: 'udp',
     identity: 'stranger',
@@ -271,11 +320,17 @@ export const PORTS = {
           corruptedParts(DNS_QUERIES.map(withLength)),
         ),
       ),
+    floods: DNS_FLOODS,
   },
   vxlan: { transport: 'udp', identity: 'stranger', from: 'outside', cases: () => plain(corruptedParts(VXLAN_FRAMES)) },
 } satisfies Readonly<Record<string, PortKind>>
 
 export type PortName = keyof typeof PORTS
+
+export function floodsOf(port: PortName): readonly Flood[] {
+  const kind: PortKind = PORTS[port]
+  return kind.floods ?? []
+}
 
 export function isPortName(name: string): name is PortName {
   return Object.hasOwn(PORTS, name)

@@ -1,14 +1,21 @@
 /**
  * Runs fuzzing rounds against a cluster. After each round, the same processes must still run and accept writes. There
- * must be no internal error, and the growth of logs and memory must be within limits.
+ * must be no internal error, and the growth of logs and memory must be within limits. A flood must also cost no
+ * more than `cost.ts` allows.
  */
+import assert from 'node:assert/strict'
+import { execFile, spawn } from 'node:child_process'
 import { X509Certificate } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { promisify } from 'node:util'
 import { eventually, ROOT, type TestCluster, type TestHost } from '../kit/cluster.ts'
 import { logLines, managerLogFile, managerState } from '../kit/manager-state.ts'
 import { seededRandom } from '../../src/shared/base/random.ts'
 import type { Outcome, Place, Round } from './attacker.ts'
+import { findExcess, formatCost, measure, residentBytes } from './cost.ts'
+import type { FloodOrder, Sent } from './flooder.ts'
+import type { Flood } from './floods.ts'
 import { PORTS, type PortName } from './ports.ts'
 
 /**
@@ -28,6 +35,8 @@ export interface FuzzParts {
   /** The TCP listener of the Engine API on the manager's host. */
   readonly api: { readonly port: number; readonly certificate?: string; readonly key?: string }
   readonly metricsPort: number
+  /** Set if the cluster serves users, the HTTP ingress and the dashboard. */
+  readonly usersPort?: number
   /** A container that runs on the manager's host, and one on the worker's. */
   readonly containers: { readonly manager: string; readonly worker: string }
 }
@@ -71,12 +80,14 @@ export class FuzzSession {
   /** The ports that this cluster has. */
   get ports(): readonly PortName[] {
     const isTls = this.#parts.api.certificate !== undefined
-    return (Object.keys(PORTS) as PortName[]).filter((port) => port !== (isTls ? 'api-tcp' : 'api-tls'))
+    const absent: PortName[] = isTls ? ['api-tcp'] : ['api-tls', 'api-stranger']
+    if (this.#parts.usersPort === undefined) absent.push('users-stranger', 'webhooks', 'dashboard')
+    return (Object.keys(PORTS) as PortName[]).filter((port) => !absent.includes(port))
   }
 
   /** Rejects if the round finds a problem. */
   async round(port: PortName, seed: number, cases: number): Promise<void> {
-    const outcome = await this.#attack({
+    const outcome = await this.#run<Outcome>('attacker.ts', {
       port,
       seed,
       cases,
@@ -89,19 +100,52 @@ export class FuzzSession {
     if (found.length > 0) throw new Error(found.join('\n'))
   }
 
-  async #attack(round: Round): Promise<Outcome> {
-    const command = [process.execPath, join(ROOT, 'test/fuzz/attacker.ts'), JSON.stringify(round)]
+  /** Returns a line about the flood's cost. Rejects if the flood costs too much, or finds another problem. */
+  async flood(port: PortName, { name, served = 0 }: Flood): Promise<string> {
+    const { managerPid, daemonPid } = this.#baseline
+    // DNS is served by the node of the container.
+    const pids = PORTS[port].from === 'container' ? [await this.#parts.worker.daemonPid()] : [managerPid, daemonPid]
+    const order = { port, place: this.#placeOf(port), flood: name }
+    const [sent, cost] = await measure(pids, () => this.#run<Sent>('flooder.ts', order))
+    const found = [...findExcess(cost, sent, served * sent.connections), ...(await this.#verdict())]
+    if (sent.connections === 0) found.push('the port has accepted no connection')
+    const line = `${name}: ${formatCost(cost, sent)}`
+    if (found.length > 0) throw new Error([line, ...found].join('\n'))
+    return line
+  }
+
+  /** Repeats a flood, or all floods of the port, until the result is disposed of. */
+  keepFlooding(port: PortName, flood?: string): Disposable {
+    const order = { port, place: this.#placeOf(port), repeats: true, ...(flood !== undefined && { flood }) }
+    const [file, ...args] = this.#command('flooder.ts', order)
+    const flooder = spawn(file, args, { stdio: ['ignore', 'ignore', 'inherit'], detached: true })
+    return {
+      [Symbol.dispose]() {
+        assert.ok(flooder.pid !== undefined && flooder.exitCode === null, `the flood of ${port} has ended early`)
+        process.kill(-flooder.pid, 'SIGKILL')
+      },
+    }
+  }
+
+  /** Returns what the program has printed. */
+  async #run<Result>(program: string, order: Round | FloodOrder): Promise<Result> {
+    const [file, ...args] = this.#command(program, order)
+    const { stdout } = await promisify(execFile)(file, args)
+    return JSON.parse(stdout) as Result
+  }
+
+  /** Returns the command that runs a program of this directory at the place from which the port is attacked. */
+  #command(program: string, order: Round | FloodOrder): readonly [string, ...string[]] {
+    const command = [process.execPath, join(ROOT, 'test/fuzz', program), JSON.stringify(order)]
     const { cluster, manager, worker } = this.#parts
-    const { from } = PORTS[round.port]
-    if (from === 'outside') return JSON.parse(await cluster.network.runOutside(command)) as Outcome
-    if (from === 'manager') return JSON.parse(await manager.host.run(command)) as Outcome
-    return JSON.parse(
-      await worker.host.run(['nsenter', `--net=/proc/${this.#containerPid}/ns/net`, ...command]),
-    ) as Outcome
+    const { from } = PORTS[order.port]
+    if (from === 'outside') return cluster.network.enterOutside(command)
+    if (from === 'manager') return manager.host.enter(command)
+    return worker.host.enter(['nsenter', `--net=/proc/${this.#containerPid}/ns/net`, ...command])
   }
 
   #placeOf(port: PortName): Place {
-    const { manager, worker, api, blobPort, metricsPort } = this.#parts
+    const { manager, worker, api, blobPort, metricsPort, usersPort = 0 } = this.#parts
     const host = manager.address
     const shown = { stranger: {}, worker: credentialsOf(worker), manager: credentialsOf(manager), local: {} }[
       PORTS[port].identity
@@ -113,6 +157,14 @@ export class FuzzSession {
       case 'api-tcp':
       case 'api-tls':
         return { host: '127.0.0.1', ...api }
+      case 'api-stranger':
+        return { host: '127.0.0.1', port: api.port }
+      case 'users-stranger':
+        return { host, port: usersPort }
+      case 'webhooks':
+        return { host, port: 80 }
+      case 'dashboard':
+        return { host, port: 443 }
       case 'control-stranger':
       case 'control-worker':
       case 'control-manager':
@@ -194,7 +246,7 @@ export function* roundsOf(
 }
 
 export const replayLine = (port: PortName, seed: number, cases: number): string =>
-  `npm run fuzz -- --port ${port} --seed ${seed} --rounds 1 --cases ${cases}`
+  `npm run fuzz -- --port ${port} --seed ${seed} --rounds 1 --cases ${cases} --no-floods`
 
 /** Reads a node's credentials from its disk. */
 function credentialsOf(host: TestHost): {
@@ -205,11 +257,6 @@ function credentialsOf(host: TestHost): {
   const directory = join(host.dataRoot, 'swarm/certificates')
   const certificate = readFileSync(join(directory, 'swarm-node.crt'), 'utf8')
   return { certificate, key: readFileSync(join(directory, 'swarm-node.key'), 'utf8'), nodeId: nodeIdIn(certificate) }
-}
-
-function residentBytes(pid: number): number {
-  const line = /^VmRSS:\s+(\d+) kB$/m.exec(readFileSync(`/proc/${pid}/status`, 'utf8'))
-  return Number(line?.[1] ?? 0) * 1024
 }
 
 function nodeIdIn(certificate: string): string {
