@@ -51,6 +51,14 @@ export const MANAGER_ERROR_POINTS = {
 
 /** Errors that do more than hold back their object. */
 export const SPECIAL_ERROR_POINTS = {
+  'authorising a start': at(
+    'task-rules/grants.ts',
+    'preventRevokedStart',
+    "view.get('task', taskId)?.serviceId",
+    ORCHESTRATOR,
+  ),
+  'binding a task to its data': at('volumes/binding.ts', 'bindingOf', 'task.serviceId', 'scheduler loop'),
+  'looking for an earlier database': at('volumes/places.ts', 'findEarlierDatabase', 'task.serviceId', 'scheduler loop'),
   'recording addresses': at('allocator/follow.ts', '#setService', 'service.id', 'allocator loop'),
   'an index': at('store/indexes.ts', 'serviceReferences', 'service.spec?.annotations?.name', 'indexes of the store'),
   'all routes': at('http-services.ts', 'httpListeners', "'all'", 'assignments of routes'),

@@ -3,6 +3,7 @@ import { isDeepStrictEqual } from 'node:util'
 import { sleepUnlessAborted } from '../../shared/base/clock.ts'
 import { readDate } from '../../shared/base/dates.ts'
 import { messageOf } from '../../shared/base/errors.ts'
+import { isBug } from '../../shared/base/faults.ts'
 import { AcmeSettings, type Node, type Service } from '../../../proto/gen/objects.ts'
 import { ownerOf } from '../../shared/base/stack-labels.ts'
 import { routeLabels } from '../../shared/http-routes/index.ts'
@@ -87,7 +88,9 @@ class AcmeLoop extends RoundLoop {
       const { applyStep } = await import('./orders.ts')
       await applyStep({ ...this.#components, settings, signal }, step)
     } catch (error) {
-      if (!signal.aborted) logger.warn({ ...step, error: messageOf(error) }, 'cannot store the state of a certificate')
+      if (isBug(error)) store.faults.note({ part: 'ordering of certificates' }, error)
+      else if (!signal.aborted)
+        logger.warn({ ...step, error: messageOf(error) }, 'cannot store the state of a certificate')
       await sleepUnlessAborted(clock, UNRECORDED_FAILURE_MS, signal)
     }
     this.#running.delete(step)

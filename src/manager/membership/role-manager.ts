@@ -3,6 +3,7 @@
  * group.
  */
 import { messageOf } from '../../shared/base/errors.ts'
+import { isBug } from '../../shared/base/faults.ts'
 import type { Clock } from '../../shared/base/clock.ts'
 import {
   DATABASES_LEVEL,
@@ -145,7 +146,8 @@ class RoleManager extends RoundLoop {
       this.#components.logger.info({ step }, 'membership step completed')
       return true
     } catch (error) {
-      if (!signal.aborted)
+      if (isBug(error)) this.#components.store.faults.note({ part: 'changing of roles' }, error)
+      else if (!signal.aborted)
         this.#components.logger.warn({ step, error: messageOf(error) }, 'membership step failed; retrying')
       return false
     } finally {

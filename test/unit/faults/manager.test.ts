@@ -93,6 +93,24 @@ for (const [name] of POINTS.filter(([each, { of }]) => of === 'service' && each 
   })
 }
 
+for (const name of ['authorising a start', 'binding a task to its data', 'looking for an earlier database'] as const) {
+  test(`a task does not start after an error in ${name}`, async () => {
+    using _ = expectFaults()
+    const scene = await FaultScene.open()
+    await scene.scale('victim_db', 0)
+    await scene.run(5_000)
+    {
+      using _error = inject(name, scene.service('victim_db')?.id ?? '')
+      await scene.scale('victim_db', 1)
+      await scene.assertOthersWork()
+      assert.deepEqual(scene.running('victim_db'), [])
+      assert.match((await scene.listBugs()).join(), /service victim_db/)
+    }
+    await scene.run(RECOVERY_MS)
+    assert.equal(scene.countReady('victim_db'), 1)
+  })
+}
+
 test('the retries of a task whose allocation fails do not use up the addresses of its network', async () => {
   using _ = expectFaults()
   const scene = await FaultScene.open()

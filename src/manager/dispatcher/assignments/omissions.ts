@@ -8,9 +8,9 @@ import type { KeptAssignments } from '../../../../proto/gen/dispatcher.ts'
 import type { FaultObject, FaultSite, Faults } from '../../../shared/base/faults.ts'
 
 /** Items that depend on many objects, and are computed together. */
-export type Section = 'http' | 'nodeAddresses'
+export type AssignmentSection = 'http' | 'nodeAddresses'
 
-const PARTS: Readonly<Record<Section, string>> = {
+const PARTS: Readonly<Record<AssignmentSection, string>> = {
   http: 'assignments of routes',
   nodeAddresses: "assignments of the nodes' addresses",
 }
@@ -20,7 +20,7 @@ export type Attempt = (object: FaultObject, work: () => void) => boolean
 
 export class Omissions {
   readonly objects = new Map<string, FaultObject>()
-  readonly sections = new Set<Section>()
+  readonly sections = new Set<AssignmentSection>()
   /** Usually the ids of `objects`. A task that must stop is not kept, and one that must wait has no fault. */
   readonly keptIds = new Set<string>()
   readonly #faults: Faults
@@ -45,7 +45,7 @@ export class Omissions {
   }
 
   /** A section that has failed may be half updated, so it stays as it is until the board is replaced. */
-  attemptSection(section: Section, work: () => void): void {
+  attemptSection(section: AssignmentSection, work: () => void): void {
     if (this.sections.has(section)) return
     try {
       work()
@@ -56,7 +56,7 @@ export class Omissions {
   }
 
   /** Returns true if `work` neither throws nor has a failed attempt. */
-  succeeds(subject: FaultObject | Section, work: () => void): boolean {
+  succeeds(subject: FaultObject | AssignmentSection, work: () => void): boolean {
     const before = this.#failures
     try {
       work()
