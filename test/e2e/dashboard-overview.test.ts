@@ -42,6 +42,19 @@ test('the map shows tasks that start and stop, and pointing at a cell marks the 
   await awaitCells(page, '[data-service=web]', 1)
 })
 
+test('at 1,280 pixels, a long name of an image leaves room for all headings of the services', async (t) => {
+  const image = 'registry.example.org/department/guestbook/application:2027.01.04'
+  await manager.docker('tag', 'demo:1', image)
+  await manager.docker('service', 'create', '--detach', '--no-resolve-image', '--replicas=0', '--name=long', image)
+  t.after(() => manager.docker('service', 'rm', 'long'))
+  await using page = await browser.open(await dashboard.link(), { viewport: { width: 1280, height: 800 } })
+  const frame = page.getByRole('group', { name: 'Services' })
+  await frame.getByText(image).waitFor()
+  const overflow =
+    '((table) => table.scrollWidth - table.clientWidth)(document.querySelector(".table[aria-label=Services]"))'
+  assert.equal(await page.evaluate(overflow), 0)
+})
+
 test('Ctrl+K leads to an action of a service with the keyboard alone', async () => {
   await using page = await browser.open(await dashboard.link())
   await awaitCells(page, '[data-service=mail]', 1)

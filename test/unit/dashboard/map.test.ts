@@ -3,6 +3,7 @@ import { test } from 'node:test'
 import fc from 'fast-check'
 import { toCells } from '../../../dashboard/src/pages/overview/cells.ts'
 import { assignPlaces, layOutComb, planCombSize } from '../../../dashboard/src/pages/overview/comb.ts'
+import { toLabels } from '../../../dashboard/src/pages/overview/labels.ts'
 import type { Node } from '../../../src/shared/api-types/cluster.ts'
 import type { Problem } from '../../../src/shared/api-types/status.ts'
 import type { Service, Task } from '../../../src/shared/api-types/swarm.ts'
@@ -64,7 +65,27 @@ for (const [name, fields, Kind, expected] of CASES)
     const problem = { Kind, Subject: { Type: 'service', Name: 'shop_web' } } as Problem
     const cells = toCells({ nodes, services, tasks: [task as Task], problems: Kind ? [problem] : [] })
     const shown = [...cells].flatMap(([node, all]) =>
-      all.map(({ label, look, level }) => `${node} ${label} ${look} ${level}`),
+      all.map(({ label, look, level }) => `${node} ${label.join('/')} ${look} ${level}`),
     )
     assert.deepEqual(shown, expected)
   })
+
+/** @param names such as `shop_web`, or `web` for a service without a stack */
+function listLabels(...names: readonly string[]): readonly (string | undefined)[] {
+  const named = names.map((Name) => {
+    const Labels = Name.includes('_') ? { 'com.docker.stack.namespace': Name.split('_')[0] } : {}
+    return { ID: Name, Spec: { Name, Labels } } as Service
+  })
+  const labels = toLabels(named)
+  return names.map((name) => labels.get(name)?.join('/'))
+}
+
+test('on the map, services of the same name also show their stacks', () => {
+  const labels = listLabels('web', 'demo_web', 'guestbook_web', 'guestbook_db')
+  assert.deepEqual(labels, ['web', 'demo/web', 'guestb…/web', 'db'])
+})
+
+test('on the map, long names that begin alike show where they differ', () => {
+  assert.deepEqual(listLabels('a_worker-mail', 'a_worker-video', 'a_scheduler'), ['…r-mail', '…-video', 'schedu…'])
+  assert.deepEqual(listLabels('shop-pr-17_web', 'shop-pr-18_web'), ['…-pr-17/web', '…-pr-18/web'])
+})

@@ -4,6 +4,7 @@ import type { Service, Task } from '../../../../src/shared/api-types/swarm.ts'
 import { affectsService, hasEnded, serviceNameOf, serviceStackOf } from '../../ui/describe.ts'
 import { compareNames } from '../../ui/format.ts'
 import { describeTask, type Cell } from './comb.ts'
+import { toLabels } from './labels.ts'
 
 /** overview.css has a colour for each. */
 export const SHADES = 3
@@ -23,6 +24,7 @@ export interface MapFacts {
 export function toCells({ nodes, services, tasks, problems }: MapFacts): ReadonlyMap<string, readonly Cell[]> {
   const down = new Set(nodes.filter(({ Status }) => Status.State === 'down').map(({ ID }) => ID))
   const stacks = listStacks(services)
+  const labels = toLabels(services)
   const shown = tasks.filter(
     (task) => !hasEnded(task) && !task.Stopped && (task.NodeID ?? task.Status.Err) !== undefined,
   )
@@ -30,9 +32,8 @@ export function toCells({ nodes, services, tasks, problems }: MapFacts): Readonl
   const cells = new Map<string, Cell[]>()
   for (const service of services.toSorted((a, b) => compareNames(serviceNameOf(a), serviceNameOf(b)))) {
     const name = serviceNameOf(service)
-    const stack = serviceStackOf(service)
-    const label = name.startsWith(`${stack}_`) ? name.slice(stack.length + 1) : name
-    const shade = stacks.indexOf(stack) % SHADES
+    const label = labels.get(service.ID) ?? []
+    const shade = stacks.indexOf(serviceStackOf(service)) % SHADES
     const problem = problems.find((each) => affectsService(each, name))?.Kind
     for (const task of ofService.get(service.ID) ?? []) {
       const { ID: taskId, NodeID = '', Slot } = task

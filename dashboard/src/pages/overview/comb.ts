@@ -6,8 +6,8 @@ export interface Cell {
   readonly service: string
   /** Such as `shop_web.2`. */
   readonly name: string
-  /** The name of the service without its stack. */
-  readonly label: string
+  /** One or two short lines. The last one names the service. */
+  readonly label: readonly string[]
   /** Tasks of one stack have the same shade. */
   readonly shade: number
   readonly look: 'running' | 'changing' | 'trouble' | 'lost'

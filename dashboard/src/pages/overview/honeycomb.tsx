@@ -8,7 +8,7 @@ const HEIGHT = 55.4
 /** A hexagon with round corners around the origin. */
 const HEXAGON =
   'M-3-24.3q3-1.7 6 0L19.5-14.7q3 1.7 3 5.2V9.5q0 3.5-3 5.2L3 24.3q-3 1.7-6 0L-19.5 14.7q-3-1.7-3-5.2V-9.5q0-3.5 3-5.2z'
-const MAX_LABEL = 7
+const LINE_HEIGHT = 11
 
 interface HoneycombProps extends CombSize {
   /** A hole is an empty cell. */
@@ -46,7 +46,8 @@ export class Honeycomb extends Component<HoneycombProps> {
 }
 
 function drawCell(cell: Cell | undefined, x: number, y: number, isLabelled: boolean) {
-  const label = cell && (cell.label.length > MAX_LABEL ? `${cell.label.slice(0, MAX_LABEL - 1)}…` : cell.label)
+  const lines = isLabelled ? (cell?.label ?? []) : []
+  const top = (-(lines.length - 1) * LINE_HEIGHT) / 2
   return (
     <g
       class={cell ? `cell ${cell.look} shade-${cell.shade}` : 'cell'}
@@ -56,9 +57,13 @@ function drawCell(cell: Cell | undefined, x: number, y: number, isLabelled: bool
     >
       <path class="honey" d={HEXAGON} style={{ clipPath: `inset(${100 - 100 * (cell?.level ?? 0)}% 0 0)` }} />
       <path class="wall" d={HEXAGON} />
-      {isLabelled && <text>{label}</text>}
+      {lines.map((line, index) => (
+        <text class={index < lines.length - 1 ? 'stack' : undefined} y={top + index * LINE_HEIGHT}>
+          {line}
+        </text>
+      ))}
       {cell?.look === 'trouble' && (
-        <text class={isLabelled ? 'sign' : 'sign large'} y={isLabelled ? -13 : 0}>
+        <text class={isLabelled ? 'sign' : 'sign large'} y={isLabelled ? top - LINE_HEIGHT - 1 : 0}>
           !
         </text>
       )}

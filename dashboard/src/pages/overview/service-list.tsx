@@ -1,4 +1,5 @@
 import type { Service } from '../../../../src/shared/api-types/swarm.ts'
+import { formatBuiltImage } from '../../../../src/shared/releases/built-images.ts'
 import { href } from '../../app/router.ts'
 import { useServices, useStatus, useUsage } from '../../data/cluster.ts'
 import { useMay } from '../../data/user.ts'
@@ -34,7 +35,11 @@ function useColumns(): readonly Column<Service>[] {
     {
       title: 'Image',
       wideOnly: true,
-      cell: ({ Spec }) => <code class="muted">{formatImage(Spec.TaskTemplate?.ContainerSpec?.Image ?? '')}</code>,
+      cell: ({ Spec }) => (
+        <code class="muted overview-image">
+          {formatImage(formatBuiltImage(Spec.TaskTemplate?.ContainerSpec?.Image ?? ''))}
+        </code>
+      ),
     },
     {
       title: 'Tasks',
