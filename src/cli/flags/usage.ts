@@ -72,8 +72,9 @@ function exampleLines(path: string): readonly string[] {
   const withoutProgram = path.slice(path.indexOf(' ') + 1)
   const daily = DAILY_COMMANDS.find(({ name }) => name === withoutProgram)
   if (daily === undefined) return []
+  // An interactive zsh would take a `# comment` for a command.
   const examples = Object.entries(daily.examples).map(([purpose, words]) =>
-    `  # ${purpose}\n  ${path} ${words}`.trimEnd(),
+    `  ${purpose}:\n    ${path} ${words}`.trimEnd(),
   )
   return ['', 'Examples:', ...examples]
 }

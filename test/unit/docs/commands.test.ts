@@ -28,8 +28,9 @@ function helpOf(name: string): string {
 
 test('the help of each daily command has examples that the client accepts', () => {
   for (const { name } of DAILY_COMMANDS) {
-    const examples = helpOf(name).match(/(?<=^ {2}# .*\n {2}).*/gm) ?? assert.fail(`${name} has no examples`)
+    const examples = helpOf(name).match(/(?<=^ {2}\w.*:\n {4}).*/gm) ?? assert.fail(`${name} has no examples`)
     assert.deepEqual(examples.flatMap(findFaults), [])
+    assert.doesNotMatch(helpOf(name), /\s#/, 'zsh has no comments')
   }
 })
 
