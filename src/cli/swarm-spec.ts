@@ -1,8 +1,9 @@
 /** The flags with which commands create, join and change a swarm, and the requests that follow from them. */
 import { readFileSync } from 'node:fs'
+import type { SwarmInfo } from '../shared/api-types/system.ts'
 import { failedPrecondition, invalidArgument, messageOf, systemErrorCode } from '../shared/base/errors.ts'
 import type { EngineClient } from './client.ts'
-import type { OptionSpec, OptionValues } from './command.ts'
+import type { Cli, OptionSpec, OptionValues } from './command.ts'
 import type { SwarmSpecObject } from './swarm-types.ts'
 import { parseDuration } from './values.ts'
 
@@ -100,6 +101,11 @@ export async function joinSwarm(
   options: OptionValues,
 ): Promise<void> {
   await client.json('POST', '/swarm/join', { body: { ...addressFields(options), RemoteAddrs, JoinToken } })
+}
+
+/** Prints what the node finds doubtful about the addresses with which it has created or joined a swarm. */
+export function printAddressWarnings(cli: Cli, { Warnings = [] }: SwarmInfo): void {
+  for (const warning of Warnings) cli.stderr.write(`${warning}\n`)
 }
 
 export async function unlockKeyHint(client: EngineClient): Promise<string> {

@@ -4,7 +4,14 @@ import { failedPrecondition, invalidArgument } from '../../shared/base/errors.ts
 import { warnOfPlainOverlays } from '../../shared/networks/public-address.ts'
 import { restore, snapshot } from '../swarm-backup.ts'
 import { ca } from '../swarm-ca.ts'
-import { ADDRESS_OPTIONS, checkAvailability, initSwarm, joinSwarm, PACKAGE_OPTIONS } from '../swarm-spec.ts'
+import {
+  ADDRESS_OPTIONS,
+  checkAvailability,
+  initSwarm,
+  joinSwarm,
+  PACKAGE_OPTIONS,
+  printAddressWarnings,
+} from '../swarm-spec.ts'
 import { specWithFlags, unlockKeyHint } from '../swarm-spec.ts'
 import type { CommandSpec, GroupSpec, OptionSpec, Cli } from '../command.ts'
 
@@ -38,9 +45,10 @@ async function joinHint(cli: Cli, role: 'worker' | 'manager'): Promise<string> {
   return `To add a ${role} to this swarm, run the following command:\n\n    essaim swarm join --token ${token} ${address}\n\n`
 }
 
-async function warnIfExposed(cli: Cli, dataPathAddress: string | undefined): Promise<void> {
+async function warnOfAddresses(cli: Cli, dataPathAddress: string | undefined): Promise<void> {
   const client = cli.client()
   const [swarm, info] = await Promise.all([client.call('GET /swarm'), client.call('GET /info')])
+  printAddressWarnings(cli, info.Swarm)
   if (swarm.Spec.EncryptionConfig.EncryptOverlays === true) return
   for (const warning of warnOfPlainOverlays([dataPathAddress ?? info.Swarm.NodeAddr])) cli.stderr.write(`${warning}\n`)
 }
@@ -84,7 +92,7 @@ const init: CommandSpec = {
       "To add a manager to this swarm, run 'essaim swarm join-token manager' and follow the instructions.\n\n",
     )
     if (options['autolock'] === true) cli.stdout.write(await unlockKeyHint(client))
-    await warnIfExposed(cli, options['dataPathAddr'] as string | undefined)
+    await warnOfAddresses(cli, options['dataPathAddr'] as string | undefined)
     return 0
   },
 }
@@ -105,6 +113,7 @@ const join: CommandSpec = {
     await joinSwarm(client, args, token, options)
     const info = await client.call('GET /info')
     cli.stdout.write(`This node joined a swarm as a ${info.Swarm.ControlAvailable ? 'manager' : 'worker'}.\n`)
+    printAddressWarnings(cli, info.Swarm)
     return 0
   },
 }

@@ -11,7 +11,7 @@ import { conflict, deadlineExceeded, EssaimError, invalidArgument, withSubject }
 import { warnOfPlainOverlays } from '../../shared/networks/public-address.ts'
 import type { Cli, ExitStatus, OptionValues } from '../command.ts'
 import { forEach } from '../each.ts'
-import { EMPTY_SPEC, initSwarm, joinSwarm, specWithFlags, unlockKeyHint } from '../swarm-spec.ts'
+import { EMPTY_SPEC, initSwarm, joinSwarm, printAddressWarnings, specWithFlags, unlockKeyHint } from '../swarm-spec.ts'
 import type { NodeObject, SwarmObject } from '../swarm-types.ts'
 import { addApiName, chooseContextName, createContext } from './admin-context.ts'
 import { buildPackage, runsFromCheckout, type BuiltPackage } from './checkout.ts'
@@ -113,6 +113,7 @@ export async function initOverSsh(cli: Cli, target: string, options: OptionValue
     )
     if (Spec.EncryptionConfig.AutoLockManagers) cli.stdout.write(await unlockKeyHint(client))
     await createContext(cli, machine, host, contextName)
+    printAddressWarnings(cli, (await client.call('GET /info')).Swarm)
     warnIfExposed(cli, Spec, await client.call('GET /nodes'))
     cli.stdout.write('\nTo add machines, run:\n\n    essaim node add [--manager] USER@HOST...\n')
   })

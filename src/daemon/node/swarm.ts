@@ -31,7 +31,7 @@ import type { RestoreParameters } from '../../data/backup/contract.ts'
 import { AddressWatch } from './address-watch.ts'
 import { MembershipLoop } from './membership-loop.ts'
 import { addressesOf, NodeIdentityStore } from './identity-store.ts'
-import { ownAddresses } from './own-addresses.ts'
+import { hasAddress, ownAddresses } from './own-addresses.ts'
 import { OwnManager } from './own-manager.ts'
 import { isUnspecified } from './addresses.ts'
 import type { SwarmComponents, SwarmIdentity, SwarmOptions, SwarmStatus } from './contract.ts'
@@ -144,6 +144,16 @@ export class SwarmNode {
 
   identity(): SwarmIdentity | undefined {
     return this.#membership.identity()
+  }
+
+  /** Returns the addresses that the node announces, and that this machine has never had. */
+  listForeignAddresses(): readonly string[] {
+    const { record } = this.#membership
+    if (record === undefined) return []
+    const { advertise, dataPath } = addressesOf(record)
+    // Listing the interfaces is slow. If the machine loses its own address, `status` reports that.
+    const isKnownAsOwn = (address: string): boolean => address === advertise.host && record.isAddressOwn === true
+    return [...new Set([advertise.host, dataPath])].filter((address) => !isKnownAsOwn(address) && !hasAddress(address))
   }
 
   /** Calls the listener when the state of this node's manager changes, for example when it becomes the leader. */

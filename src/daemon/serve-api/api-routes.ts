@@ -59,6 +59,7 @@ import type { ImageConfig } from '../../shared/api-types/images.ts'
 import { forwardRoute, runRoutes, type RunRouteDeps } from '../../api/routes/runs.ts'
 import { measureDiskUsage } from '../disk/usage.ts'
 import {
+  addressWarnings,
   encryptionWarnings,
   type BuildFacts,
   managerHeaders,
@@ -298,6 +299,7 @@ export function systemDeps(parts: RouteParts): SystemDeps {
         swarm: () => swarmInfo(swarm, agent.failure),
         notices: async () => [
           ...(await parts.warnings()).map((message) => `WARNING: ${message}`),
+          ...addressWarnings(swarm),
           ...(await encryptionWarnings(swarm)),
           ...plane.notices().map(({ message }) => `WARNING: ${message}`),
           ...(parts.disk.isNearlyFull ? [diskWarning(configuration().dataRoot)] : []),

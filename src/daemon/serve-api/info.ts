@@ -164,6 +164,7 @@ export async function swarmInfo(swarm: SwarmNode, agentFailure: string): Promise
   const cluster = await swarm.manager.cluster()
   // As in Docker, the join tokens are not shown.
   const { JoinTokens: _tokens, ...shown } = cluster === undefined ? { JoinTokens: undefined } : apiSwarm(cluster)
+  const warnings = warnOfForeignAddresses(swarm)
   return {
     NodeID: status.nodeId,
     NodeAddr: status.nodeAddress,
@@ -177,7 +178,26 @@ export async function swarmInfo(swarm: SwarmNode, agentFailure: string): Promise
     ...(status.managerState !== undefined &&
       status.manager && { Nodes: status.managerState.nodeCount, Managers: status.managerState.managerCount }),
     ...(cluster !== undefined && { Cluster: shown }),
+    ...(warnings.length > 0 && { Warnings: warnings }),
   }
+}
+
+function warnOfForeignAddresses(swarm: SwarmNode): readonly string[] {
+  return swarm
+    .listForeignAddresses()
+    .map(
+      (address) =>
+        `WARNING: this machine does not have the address ${address}, at which other nodes will look for it. That works only if NAT forwards the address here. ` +
+        'Otherwise run "essaim swarm leave --force", and start again with an address of this machine.',
+    )
+}
+
+/**
+ * Docker's client shows no warning of `swarm init`, so `docker info` has it while the swarm has one node. Afterwards,
+ * the nodes' probes show whether the address works.
+ */
+export function addressWarnings(swarm: SwarmNode): readonly string[] {
+  return swarm.status().managerState?.nodeCount === 1 ? warnOfForeignAddresses(swarm) : []
 }
 
 /**

@@ -38,6 +38,8 @@ export interface SwarmInfo {
   readonly Nodes?: number
   readonly Managers?: number
   readonly Cluster?: Partial<ClusterInfo>
+  /** What may be wrong with the flags with which this node has created or joined the swarm. */
+  readonly Warnings?: readonly string[]
 }
 
 export interface GenericResourceInfo {

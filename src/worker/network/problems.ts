@@ -20,7 +20,7 @@ export function explainUnreachable(own: Node | undefined, nodes: readonly Unreac
       return `${vtepAddress} has stopped responding; check the link, and UDP port ${port} in new firewall rules`
     if (advertised !== '' && seen !== '' && seen !== advertised)
       return `${name} seems to be behind NAT, because it advertises ${advertised} and the managers see ${seen}; advertise the public address and forward UDP port ${port}, or use a VPN`
-    return `a firewall probably blocks UDP port ${port} to or from ${vtepAddress}, or ${hostname} is behind NAT`
+    return `a firewall probably blocks UDP port ${port} to or from ${vtepAddress}, or ${hostname} is behind NAT or does not have that address`
   }
   return nodes
     .slice(0, MAX_PROBLEMS)
