@@ -12,10 +12,3 @@ export const INSPECT_FORMAT: OptionSpec = {
 }
 
 export const NO_PROMPT: OptionSpec = { flags: '-f, --force', help: 'Do not prompt for confirmation' }
-
-export const CONTENT_TRUST: OptionSpec = {
-  flags: '--disable-content-trust [bool]',
-  bool: true,
-  help: 'Skip image verification',
-  hidden: true,
-}

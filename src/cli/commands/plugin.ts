@@ -8,13 +8,14 @@ import { toPlainText } from '../../shared/base/safe-text.ts'
 import type { Plugin } from '../../shared/api-types/plugins.ts'
 import type { Cli, CommandSpec, GroupSpec } from '../command.ts'
 import { confirmed } from '../confirm.ts'
+import { CONTENT_TRUST, refuseContentTrust } from '../content-trust.ts'
 import { forEach } from '../each.ts'
 import { checkReference, taggedImage } from '../../shared/syntax/image-reference.ts'
 import { inspectObjects } from '../inspect.ts'
 import { printListing, type Fields } from '../output/listing.ts'
 import { showProgress } from '../output/progress.ts'
 import { registryAuthOf } from '../registry-auth.ts'
-import { CONTENT_TRUST, INSPECT_FORMAT } from '../shared-options.ts'
+import { INSPECT_FORMAT } from '../shared-options.ts'
 import { parseFilters } from '../values.ts'
 import { LIST_OPTIONS } from './node.ts'
 
@@ -68,6 +69,7 @@ const install: CommandSpec = {
     GRANT_ALL,
   ],
   async run(cli, [remote = '', ...settings], options) {
+    refuseContentTrust(cli, options, remote)
     const name = (options['alias'] as string | undefined) ?? taggedImage(remote.replace(/@.*/, ''))
     await download(cli, {
       route: 'POST /plugins/pull',
@@ -98,6 +100,7 @@ const upgrade: CommandSpec = {
     { flags: '--skip-remote-check', help: 'Do not check if specified remote plugin matches existing plugin image' },
   ],
   async run(cli, [reference = '', given], options) {
+    refuseContentTrust(cli, options, given)
     const {
       Name: name,
       Enabled,
@@ -154,7 +157,8 @@ const push: CommandSpec = {
   usage: 'PLUGIN[:TAG]',
   help: 'Push a plugin to a registry',
   options: [CONTENT_TRUST],
-  async run(cli, [name = '']) {
+  async run(cli, [name = ''], options) {
+    refuseContentTrust(cli, options)
     const call = { headers: credentialsFor(cli, name), signal: cli.signal }
     await showProgress(cli.client().lines('POST /plugins/{name...}/push', { ...call, params: { name } }), cli.stdout, {
       quiet: false,

@@ -3,6 +3,7 @@ import { invalidArgument, messageOf, notFound } from '../../shared/base/errors.t
 import { STACK_LABEL } from '../../shared/base/stack-labels.ts'
 import type { EngineClient } from '../client.ts'
 import type { CommandSpec, GroupSpec, OptionValues, Cli } from '../command.ts'
+import { refuseContentTrust } from '../content-trust.ts'
 import { forEach } from '../each.ts'
 import { inspectObjects } from '../inspect.ts'
 import { printListing, type Fields } from '../output/listing.ts'
@@ -58,6 +59,7 @@ const create: CommandSpec = {
   options: CREATE_OPTIONS,
   passThrough: true,
   async run(cli, [image = '', ...args], options) {
+    refuseContentTrust(cli, options, image)
     const client = cli.client()
     const spec = await specOfFlags(image, args, options, cli.env, lookupOf(client))
     const auth = options['withRegistryAuth'] === true ? registryAuthOf(cli.configDir, image, 'refused') : undefined
@@ -113,6 +115,7 @@ const update: CommandSpec = {
   help: 'Update a service',
   options: UPDATE_OPTIONS,
   async run(cli, [reference = ''], options) {
+    if (typeof options['image'] === 'string') refuseContentTrust(cli, options, options['image'])
     const client = cli.client()
     const service = await fetchService(client, reference)
     const network = async (name: string): Promise<string> =>

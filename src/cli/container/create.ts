@@ -4,6 +4,7 @@ import { failedPrecondition, invalidArgument, hasClass } from '../../shared/base
 import type { ContainerCreateResponse } from '../../shared/api-types/containers.ts'
 import { hasEngineCode } from '../client-errors.ts'
 import type { OptionValues, Cli } from '../command.ts'
+import { refuseContentTrust } from '../content-trust.ts'
 import { checkReference, splitReference } from '../../shared/syntax/image-reference.ts'
 import { pullImage } from '../image/transfer.ts'
 import type { Json } from '../parse/given-flags.ts'
@@ -12,9 +13,10 @@ const PULL_POLICIES = ['always', 'missing', 'never']
 
 /**
  * @throws invalid-argument `pull` for an unknown pull policy
- * @throws failed-precondition `cidfile` if the id file exists
+ * @throws failed-precondition `cidfile` if the id file exists; `content-trust`
  */
 export async function createContainer(cli: Cli, body: Json, options: OptionValues): Promise<string> {
+  refuseContentTrust(cli, options, String(body['Image']))
   const pull = options['pull'] as string
   if (pull !== '' && !PULL_POLICIES.includes(pull))
     throw invalidArgument('pull', `invalid pull option: '${pull}': must be one of "always", "missing" or "never"`)

@@ -1,6 +1,6 @@
 /** The flags of `create`, `run` and `update`. They follow docker/cli, cli/command/container/opts.go. */
 import type { OptionSpec } from '../command.ts'
-import { CONTENT_TRUST } from '../shared-options.ts'
+import { CONTENT_TRUST } from '../content-trust.ts'
 
 const one = (flags: string, help: string): OptionSpec => ({ flags, help })
 const many = (flags: string, help: string): OptionSpec => ({ flags, help, list: true })

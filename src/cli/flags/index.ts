@@ -32,8 +32,8 @@ export function toFlag({ flags, bool }: OptionSpec): Flag {
   }
 }
 
-const TRUE = new Set(['1', 't', 'T', 'TRUE', 'true', 'True'])
-const FALSE = new Set(['0', 'f', 'F', 'FALSE', 'false', 'False'])
+const TRUE_WORDS = new Set(['1', 't', 'T', 'TRUE', 'true', 'True'])
+export const FALSE_WORDS = new Set(['0', 'f', 'F', 'FALSE', 'false', 'False'])
 
 class FlagError extends Error {}
 class UnknownFlag extends FlagError {
@@ -118,9 +118,9 @@ class Reader {
   }
 
   #switch(flag: Flag, text: string | undefined): void {
-    if (text !== undefined && !TRUE.has(text) && !FALSE.has(text))
+    if (text !== undefined && !TRUE_WORDS.has(text) && !FALSE_WORDS.has(text))
       throw new FlagError(invalid(flag, text, `strconv.ParseBool: parsing ${JSON.stringify(text)}: invalid syntax`))
-    this.#record(flag, text === undefined || TRUE.has(text))
+    this.#record(flag, text === undefined || TRUE_WORDS.has(text))
   }
 
   #value(flag: Flag, text: string): void {

@@ -7,6 +7,7 @@ import { pipeline, Transform, type Readable } from 'node:stream'
 import { createGzip } from 'node:zlib'
 import { EssaimError, invalidArgument, messageOf } from '../../shared/base/errors.ts'
 import type { CommandSpec, Cli } from '../command.ts'
+import { CONTENT_TRUST, refuseContentTrust } from '../content-trust.ts'
 import { extraHost } from '../container/config.ts'
 import { showProgress, type ProgressLine } from '../output/progress.ts'
 import { humanSize } from '../output/units.ts'
@@ -37,7 +38,7 @@ export const build: CommandSpec = {
     { flags: '-c, --cpu-shares <int>', help: 'CPU shares (relative weight)' },
     { flags: '--cpuset-cpus <string>', help: 'CPUs in which to allow execution (0-3, 0,1)' },
     { flags: '--cpuset-mems <string>', help: 'MEMs in which to allow execution (0-3, 0,1)' },
-    { flags: '--disable-content-trust', help: 'Skip image verification', bool: true, default: true },
+    CONTENT_TRUST,
     { flags: '-f, --file <string>', help: 'Name of the Dockerfile (Default is "PATH/Dockerfile")' },
     { flags: '--force-rm', help: 'Always remove intermediate containers' },
     { flags: '--iidfile <string>', help: 'Write the image ID to the file' },
@@ -63,6 +64,7 @@ export const build: CommandSpec = {
     { flags: '--ulimit <ulimit>', list: true, help: 'Ulimit options' },
   ],
   async run(cli, [path = ''], options) {
+    refuseContentTrust(cli, options)
     const flags = new Flags(options)
     const query = toQuery(flags, cli.env)
     const idFile = flags.text('iidfile')

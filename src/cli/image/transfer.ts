@@ -4,7 +4,7 @@ import type { CommandSpec, Cli } from '../command.ts'
 import { showProgress } from '../output/progress.ts'
 import { registryAuthOf } from '../registry-auth.ts'
 import { canonical, checkReference, platformQuery, splitReference } from '../../shared/syntax/image-reference.ts'
-import { CONTENT_TRUST } from '../shared-options.ts'
+import { CONTENT_TRUST, refuseContentTrust } from '../content-trust.ts'
 
 export const pull: CommandSpec = {
   name: 'pull',
@@ -21,6 +21,7 @@ export const pull: CommandSpec = {
     const { name, tag } = splitReference(reference)
     const all = options['allTags'] === true
     checkReference(reference)
+    refuseContentTrust(cli, options, reference)
     if (all && tag !== '') throw invalidArgument('pull', "tag can't be used with --all-tags/-a")
     if (!all && tag === '' && options['quiet'] !== true) cli.stdout.write('Using default tag: latest\n')
     await pullImage(
@@ -73,6 +74,7 @@ export const push: CommandSpec = {
     const { name, tag } = splitReference(reference)
     const all = options['allTags'] === true
     checkReference(reference)
+    refuseContentTrust(cli, options)
     if (all && tag !== '') throw invalidArgument('push', "tag can't be used with --all-tags/-a")
     if (!all && tag === '' && options['quiet'] !== true) cli.stdout.write('Using default tag: latest\n')
     const messages = cli.client().lines('POST /images/{name...}/push', {
