@@ -13,7 +13,7 @@ declare -A packages=(
   [haproxy]=haproxy [nginx]=nginx-light [php]=php-cli [git]=git [getfattr]=attr [setpriv]=util-linux [mkfs.ext4]=e2fsprogs
   [pebble]=pebble [knotd]=knot [socat]=socat [bindfs]=bindfs [ssh-add]=openssh-client [wireguard-go]=wireguard-go [wg]=wireguard-tools [ufw]=ufw
   [tcpdump]=tcpdump [ps]=procps [ssh-keygen]=openssh-client [chromium]=chromium [sshd]=openssh-server [faketime]=faketime
-  [ethtool]=ethtool
+  [ethtool]=ethtool [zsh]=zsh
   # Benchmarks compare with dockerd. The end-to-end tests use its client as well as our own.
   [dockerd]=docker.io
 )
@@ -110,6 +110,8 @@ done
 for command in "${!packages[@]}"; do
   command -v "$command" >/dev/null || missing+=("${packages[$command]}")
 done
+# The quick start would install these, but its tests have no network.
+missing+=($("$(dirname "$0")"/../deploy/package/missing-packages.sh busybox-static curl))
 # docker-py has no command.
 [ -d /usr/lib/python3/dist-packages/docker ] || missing+=(python3-docker)
 # vagrant-libvirt has no command, so check for its documentation.
