@@ -24,7 +24,7 @@ usage: deploy/quickstart.sh [COMMAND]
   up          start a cluster of five nodes with demo services (the default)
   bare        start three nodes that are in no cluster
   env [NODE]  print the variables that point docker and essaim at a node: eval "$(deploy/quickstart.sh env)"
-  status      show the nodes, the services and a new link to the dashboard
+  status      show the ports, the nodes, the services and a new link to the dashboard
   shell NODE  open a shell on a node
   log NODE    show the end of the log of its essaimd
   stop NODE   switch off a node, as if its power failed

@@ -10,11 +10,13 @@ const LINK_DEADLINE_MS = 60_000
 
 /**
  * Returns a new one-time link. Starts the command if it is not running.
- * A command knows only one manager, which the user may switch off. So each manager gets its own.
+ * A command knows only one endpoint. The user may switch that manager off, and its port may change. So each endpoint
+ * gets its own.
  */
 export async function requestLink(hosts: Hosts, manager: Node): Promise<string> {
-  const keys = join(hosts.stateDir, `dashboard-${manager.name}.in`)
-  const output = join(hosts.stateDir, `dashboard-${manager.name}.out`)
+  const name = `dashboard-${hosts.api(manager).port ?? manager.name}`
+  const keys = join(hosts.stateDir, `${name}.in`)
+  const output = join(hosts.stateDir, `${name}.out`)
   // A link gives the privileges of root. The command appends, so this also removes the earlier links.
   writeFileSync(output, '', { mode: 0o600 })
   if (!pressEnter(keys)) {

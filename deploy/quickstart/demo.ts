@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { addressOf, ROOT, run, type Hosts, type Node } from './hosts.ts'
 import { essaim, get, joinCluster } from './nodes.ts'
-import { say, step } from './output.ts'
+import { step } from './output.ts'
 
 const FIRST: Node = { name: 'manager1', octet: 11 }
 const MORE_MANAGERS: readonly Node[] = [
@@ -21,6 +21,11 @@ const STACKS = ['demo', 'counter', 'visitors']
 /** Three web servers, the counter and the visitors. */
 const TASKS = 5
 const WEB_PORT = 8080
+/** What the stacks serve, by their ports. The user is offered the first that leads to the cluster. */
+export const DEMO_PAGES = new Map([
+  [WEB_PORT, 'Open the demo, which says which task has served you'],
+  [8081, 'Open the demo, which counts your visits'],
+])
 const SERVICE_DEADLINE_MS = 180_000
 
 interface ServiceSummary {
@@ -45,10 +50,9 @@ export async function deployDemo(hosts: Hosts): Promise<void> {
   for (const stack of STACKS) {
     const file = `deploy/examples/${stack}.yaml`
     step(`deploying ${file}`)
-    say(await essaim(hosts, FIRST, 'stack', 'deploy', '--compose-file', join(ROOT, file), stack))
+    await essaim(hosts, FIRST, 'stack', 'deploy', '--compose-file', join(ROOT, file), stack)
   }
   await waitForServices(hosts)
-  step('the service is running')
 }
 
 /** Waits until all replicas run, and the port responds on every node. */
@@ -80,23 +84,4 @@ async function visit(hosts: Hosts, node: Node): Promise<string | undefined> {
   return run(hosts.enter(node, ['curl', '--silent', '--fail', '--noproxy', '*', '--max-time', '2', url])).catch(
     () => undefined,
   )
-}
-
-export async function showDemo(hosts: Hosts): Promise<void> {
-  const where = hosts.areReachable ? '' : ' Try this in a node’s shell:'
-  say(`\nThe port is open on every node, and the task sees the client’s real address.${where}`)
-  for (const node of DEMO_NODES) {
-    const page = (await visit(hosts, node)) ?? 'no response'
-    say(`  curl http://${addressOf(node)}:${WEB_PORT}/  # ${node.name.padEnd(8)} → ${page}`)
-  }
-  say(`
-Scale the service, read its logs, or open a shell in a new container on its network:
-  docker service scale demo_web=10
-  docker service logs -f demo_web
-  docker run -it --rm --network demo_front essaim/demo:1 sh
-
-The counter keeps its data in a volume. Switch its node off and on again:
-  curl http://localhost:8081/
-  deploy/quickstart.sh stop NODE
-  deploy/quickstart.sh start NODE`)
 }

@@ -25,6 +25,13 @@ export type Command = readonly [program: string, ...args: string[]]
 /** Maps ports of this machine's loopback to ports of a node. */
 export type Ports = ReadonlyMap<number, number>
 
+/** The nodes of a quick start. */
+export interface Layout {
+  readonly nodes: readonly [first: Node, ...others: Node[]]
+  /** These lead to the first node, except those that other programs have when it starts. */
+  readonly ports: Ports
+}
+
 export interface Hosts {
   /** Completes "each node is …". */
   readonly description: string
@@ -39,10 +46,12 @@ export interface Hosts {
 
   /** Checks the kernel and the programs that the nodes would get. */
   examine(): Promise<readonly Finding[]>
-  /** Creates the nodes without data, switched off. `ports` lead to the first one. Their daemons get `flags`. */
-  create(nodes: readonly Node[], ports: Ports, flags: readonly string[]): Promise<void>
-  /** Switches on those nodes that are off. Does not wait for their daemons. */
-  start(nodes: readonly Node[]): Promise<void>
+  /** Creates the storage of the nodes, without data. */
+  create(layout: Layout): Promise<void>
+  /** Switches on those of `nodes` that are off. Their daemons get `flags`. Does not wait for the daemons. */
+  start(nodes: readonly Node[], layout: Layout, flags: readonly string[]): Promise<void>
+  /** Returns the ports of this machine that lead to the first node, which must be on. */
+  listPorts(first: Node): Promise<readonly number[]>
   /** Switches a node off, as if its power failed. */
   stop(node: Node): Promise<void>
   isOn(node: Node): Promise<boolean>
@@ -95,4 +104,10 @@ export async function isFree(port: number): Promise<boolean> {
   }
   await once(server.close(), 'close')
   return true
+}
+
+export async function keepFreePorts(ports: Ports): Promise<Ports> {
+  const free = new Map<number, number>()
+  for (const [local, remote] of ports) if (await isFree(local)) free.set(local, remote)
+  return free
 }

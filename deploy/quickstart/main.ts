@@ -12,36 +12,21 @@ import { parseArgs } from 'node:util'
 import { ANTI_SPOOFING } from '../../src/machines/preflight/index.ts'
 import { messageOf } from '../../src/shared/base/errors.ts'
 import { ContainerHosts } from './containers.ts'
-import { requestLink } from './dashboard.ts'
-import { DEMO_NODES, deployDemo, formCluster, showDemo } from './demo.ts'
-import { addressOf, isFree, run, type Hosts, type Node, type Ports } from './hosts.ts'
+import { deployDemo, formCluster } from './demo.ts'
+import { run, type Hosts, type Node } from './hosts.ts'
+import { LAYOUTS, type LayoutName } from './layouts.ts'
 import { NamespaceHosts, removeNamespaceHosts } from './namespaces.ts'
-import { essaim, readSwarm, startNodes, waitForLeader } from './nodes.ts'
+import { findManager, waitForDaemons, waitForLeader } from './nodes.ts'
 import { say, step } from './output.ts'
+import { showMissingPorts, showStatus, showWelcome } from './screens.ts'
 
-const LAYOUTS = {
-  up: DEMO_NODES,
-  bare: [
-    { name: 'node1', octet: 11 },
-    { name: 'node2', octet: 12 },
-    { name: 'node3', octet: 13 },
-  ],
-} as const
-type Layout = keyof typeof LAYOUTS
-
-/** Docker cannot publish more ports of a running container, so the list is fixed. A Mac keeps port 80 for root. */
-const PORTS: Ports = new Map([
-  [8000, 80],
-  [8443, 443],
-  ...Array.from({ length: 10 }, (_, index) => [8080 + index, 8080 + index] as const),
-])
 const LOG_LINES = 200
 
 /** What a finished start has created. */
 interface Setup {
-  readonly layout: Layout
-  /** The ports of `PORTS` that other programs had. */
-  readonly busyPorts: readonly number[]
+  readonly layout: LayoutName
+  /** The flags of each essaimd. */
+  readonly flags: readonly string[]
 }
 
 const { values, positionals } = parseArgs({ allowPositionals: true, options: { containers: { type: 'string' } } })
@@ -53,38 +38,44 @@ const FINISHED = join(hosts.stateDir, 'finished')
 function readSetup(): Setup {
   if (!existsSync(FINISHED)) throw new Error('the cluster is not running: deploy/quickstart.sh')
   const text = readFileSync(FINISHED, 'utf8')
-  if (text === '')
+  const { layout, flags } = JSON.parse(text || '{}') as Partial<Setup>
+  if (layout === undefined || flags === undefined)
     throw new Error('an earlier version has started this cluster. To delete it: deploy/quickstart.sh down')
-  return JSON.parse(text) as Setup
+  return { layout, flags }
 }
 
-async function up(layout: Layout): Promise<void> {
+async function startNodes(nodes: readonly Node[], { layout, flags }: Setup): Promise<void> {
+  await hosts.start(nodes, LAYOUTS[layout], flags)
+  await waitForDaemons(hosts, nodes)
+}
+
+async function up(layout: LayoutName): Promise<void> {
+  const { nodes } = LAYOUTS[layout]
   if (!existsSync(FINISHED)) await create(layout)
   else if (readSetup().layout === layout) {
-    await startNodes(hosts, LAYOUTS[layout])
-    await waitForLeader(hosts, LAYOUTS[layout])
-    step('the cluster exists already, and all its nodes run now')
+    await startNodes(nodes, readSetup())
+    await waitForLeader(hosts, nodes)
+    step('the nodes exist already, and all of them run now')
   } else throw new Error('the quick start has other nodes already. To delete them: deploy/quickstart.sh down')
-  await show()
+  await showWelcome(hosts, layout)
 }
 
-async function create(layout: Layout): Promise<void> {
-  const nodes = LAYOUTS[layout]
+async function create(layout: LayoutName): Promise<void> {
+  const { nodes } = LAYOUTS[layout]
   // For containers, containers.sh has done this.
   if (hosts instanceof NamespaceHosts) await removeNamespaceHosts()
-  const flags = await chooseFlags()
-  const busyPorts: number[] = []
-  for (const port of PORTS.keys()) if (!(await isFree(port))) busyPorts.push(port)
+  const setup: Setup = { layout, flags: await chooseFlags() }
   step(`starting ${nodes.length} nodes; each is ${hosts.description}`)
-  await hosts.create(nodes, new Map([...PORTS].filter(([port]) => !busyPorts.includes(port))), flags)
-  await startNodes(hosts, nodes)
+  await hosts.create(LAYOUTS[layout])
+  await startNodes(nodes, setup)
   if (layout === 'up') await formCluster(hosts)
   step('building the image essaim/demo:1 from busybox')
   // The other nodes fetch it from there.
   await run(hosts.enter(nodes[0], [join(hosts.examplesDir, 'demo-image.sh')]))
   if (layout === 'up') await deployDemo(hosts)
-  writeFileSync(`${FINISHED}.new`, JSON.stringify({ layout, busyPorts } satisfies Setup), { flush: true })
+  writeFileSync(`${FINISHED}.new`, JSON.stringify(setup), { flush: true })
   renameSync(`${FINISHED}.new`, FINISHED)
+  step(layout === 'up' ? 'the cluster is ready' : 'the nodes are ready')
 }
 
 /**
@@ -104,47 +95,17 @@ async function chooseFlags(): Promise<readonly string[]> {
   return unfit.length > 0 ? ['--anti-spoofing=false'] : []
 }
 
-async function findManager(nodes: readonly Node[]): Promise<Node | undefined> {
-  for (const node of nodes) if ((await readSwarm(hosts, node))?.ControlAvailable === true) return node
-  return undefined
-}
-
-async function show(): Promise<void> {
-  const { layout, busyPorts } = readSetup()
-  const nodes = LAYOUTS[layout]
-  const [first] = nodes
-  const manager = await findManager(nodes)
-  if (manager === undefined) {
-    say('\nNo node is a manager that responds.')
-    for (const node of nodes) say(`  ${node.name}  ${addressOf(node)}  ${(await hosts.isOn(node)) ? 'on' : 'off'}`)
-  } else
-    for (const listing of ['node', 'service', 'volume'])
-      say(`\n$ essaim ${listing} ls\n${await essaim(hosts, manager, listing, 'ls')}`)
-  say(`
-Point docker and essaim at the cluster, or open a shell on a node:
-  eval "$(deploy/quickstart.sh env)"
-  deploy/quickstart.sh shell ${first.name}
-
-The ports 8080 to 8089 of localhost lead to ${first.name}. So do 8000 and 8443, to its ports 80 and 443.`)
-  if (busyPorts.length > 0) say(`These do not, because other programs had them at the start: ${busyPorts.join(', ')}`)
-  if (layout === 'up') await showDemo(hosts)
-  say('\nRemove the nodes and all their data:\n  deploy/quickstart.sh down')
-  if (manager === undefined) return
-  const link = await requestLink(hosts, manager)
-  say(`\nOpen the dashboard. The link works once, and \`deploy/quickstart.sh status\` prints another:\n  ${link}`)
-}
-
 /** Returns the node that the command line names. */
 function namedNode(): Node {
-  const nodes: readonly Node[] = LAYOUTS[readSetup().layout]
+  const { nodes } = LAYOUTS[readSetup().layout]
   const node = nodes.find(({ name }) => name === nodeName)
   if (node === undefined) throw new Error(`name one of the nodes: ${nodes.map(({ name }) => name).join(', ')}`)
   return node
 }
 
 async function printEnvironment(): Promise<void> {
-  const nodes = LAYOUTS[readSetup().layout]
-  const node = nodeName === '' ? ((await findManager(nodes)) ?? nodes[0]) : namedNode()
+  const { nodes } = LAYOUTS[readSetup().layout]
+  const node = nodeName === '' ? ((await findManager(hosts, nodes)) ?? nodes[0]) : namedNode()
   const quote = (word: string): string => `'${word.replaceAll("'", `'\\''`)}'`
   say('unset DOCKER_CONTEXT')
   for (const [name, value] of Object.entries(hosts.environment(node))) say(`export ${name}=${quote(value)}`)
@@ -163,7 +124,7 @@ const COMMANDS: Readonly<Record<string, () => Promise<void>>> = {
   up: () => up('up'),
   bare: () => up('bare'),
   env: printEnvironment,
-  status: show,
+  status: () => showStatus(hosts, readSetup().layout),
   shell: openShell,
   log: async () => say(await hosts.readLog(namedNode(), LOG_LINES)),
   async stop() {
@@ -171,8 +132,11 @@ const COMMANDS: Readonly<Record<string, () => Promise<void>>> = {
     step(`${nodeName} is switched off`)
   },
   async start() {
-    await startNodes(hosts, [namedNode()])
+    const setup = readSetup()
+    const layout = LAYOUTS[setup.layout]
+    await startNodes([namedNode()], setup)
     step(`${nodeName} is running`)
+    if (namedNode() === layout.nodes[0]) showMissingPorts(layout, await hosts.listPorts(namedNode()))
   },
   async down() {
     step('removing the nodes and their data')

@@ -6,8 +6,8 @@ import { ESSAIM_SOCKET } from '../../src/shared/base/engine-sockets.ts'
 import { identify, isAlive, type ProcessIdentity } from '../../src/shared/base/process-identity.ts'
 import { examine, thisMachine, type Finding } from '../../src/machines/preflight/index.ts'
 import { HostNetwork, removeLeftovers } from '../hosts/index.ts'
-import { addressOf, PREFIX, ROOT, run, SHARED_DIRECTORY } from './hosts.ts'
-import type { Command, Hosts, Node, Ports } from './hosts.ts'
+import { addressOf, keepFreePorts, PREFIX, ROOT, run, SHARED_DIRECTORY } from './hosts.ts'
+import type { Command, Hosts, Layout, Node, Ports } from './hosts.ts'
 
 const NAME = 'essaimq'
 const RUN_DIR = '/run/essaim'
@@ -15,7 +15,6 @@ const STATE_DIR = '/var/lib/essaim-quickstart'
 const FORWARDING = '/proc/sys/net/ipv4/ip_forward'
 const SAVED_FORWARDING = join(STATE_DIR, 'ip_forward')
 const PORTS_FILE = join(STATE_DIR, 'ports.cfg')
-const FLAGS_FILE = join(STATE_DIR, 'flags.json')
 /** Holds the `docker` command of the nodes. */
 const NODE_BIN_DIR = join(STATE_DIR, 'bin')
 
@@ -59,20 +58,23 @@ export class NamespaceHosts implements Hosts {
     return examine(thisMachine)
   }
 
-  async create([first]: readonly Node[], ports: Ports, flags: readonly string[]): Promise<void> {
+  async create(): Promise<void> {
     for (const directory of [NODE_BIN_DIR, SHARED_DIRECTORY]) mkdirSync(directory, { recursive: true })
     symlinkSync(join(this.binDir, 'essaim'), join(NODE_BIN_DIR, 'docker'))
-    writeFileSync(FLAGS_FILE, JSON.stringify(flags))
-    if (first !== undefined) writeFileSync(PORTS_FILE, formatForwarding(ports, first))
   }
 
-  async start(nodes: readonly Node[]): Promise<void> {
+  async start(nodes: readonly Node[], layout: Layout, flags: readonly string[]): Promise<void> {
     // The bridge is also missing after a reboot.
-    if (!existsSync(`/sys/class/net/${this.#network.bridgeName}`)) await this.#connect()
-    for (const node of nodes) if (findDaemon(node) === undefined) await this.#boot(node)
+    if (!existsSync(`/sys/class/net/${this.#network.bridgeName}`)) await this.#connect(layout)
+    for (const node of nodes) if (findDaemon(node) === undefined) await this.#boot(node, flags)
   }
 
-  async #connect(): Promise<void> {
+  async listPorts(): Promise<readonly number[]> {
+    return (readFileSync(PORTS_FILE, 'utf8').match(/(?<=^bind .*:)\d+$/gm) ?? []).map(Number)
+  }
+
+  async #connect({ nodes: [first], ports }: Layout): Promise<void> {
+    writeFileSync(PORTS_FILE, formatForwarding(await keepFreePorts(ports), first))
     mkdirSync(RUN_DIR, { recursive: true, mode: 0o711 })
     await this.#network.start()
     // The hosts reach registries through this machine. `remove` restores the setting.
@@ -83,7 +85,7 @@ export class NamespaceHosts implements Hosts {
     this.#network.spawnOnMachine(['haproxy', '-f', PORTS_FILE])
   }
 
-  async #boot(node: Node): Promise<void> {
+  async #boot(node: Node, flags: readonly string[]): Promise<void> {
     // After a crash of the daemon, its containers still run.
     await this.stop(node)
     const host = await this.#network.addHost(node.name, node.octet)
@@ -97,7 +99,7 @@ export class NamespaceHosts implements Hosts {
         // A mount of docker.sock gets the usual socket, which is in the host's own /run.
         ...['--host', `unix://${socketOf(node)}`, '--host', `unix://${ESSAIM_SOCKET}`],
         ...['--cgroup-parent', host.cgroup, '--config-file', configuration],
-        ...(JSON.parse(readFileSync(FLAGS_FILE, 'utf8')) as readonly string[]),
+        ...flags,
       ],
       { logFile: logOf(node.name) },
     )

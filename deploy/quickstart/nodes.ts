@@ -50,9 +50,14 @@ export async function readSwarm(hosts: Hosts, node: Node) {
   return (JSON.parse(text) as { Swarm: { LocalNodeState: string; ControlAvailable: boolean } }).Swarm
 }
 
-/** Switches the nodes on, and waits for their daemons. @throws with the log of a daemon that does not respond */
-export async function startNodes(hosts: Hosts, nodes: readonly Node[]): Promise<void> {
-  await hosts.start(nodes)
+/** Returns the first manager that responds. */
+export async function findManager(hosts: Hosts, nodes: readonly Node[]): Promise<Node | undefined> {
+  for (const node of nodes) if ((await readSwarm(hosts, node))?.ControlAvailable === true) return node
+  return undefined
+}
+
+/** @throws with the log of a daemon that does not respond */
+export async function waitForDaemons(hosts: Hosts, nodes: readonly Node[]): Promise<void> {
   await Promise.all(nodes.map((node) => waitForDaemon(hosts, node)))
 }
 

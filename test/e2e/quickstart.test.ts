@@ -8,6 +8,7 @@ import { test } from 'node:test'
 import { eventually, ROOT, runCommand } from '../kit/cluster.ts'
 import { machineState } from '../kit/machine-state.ts'
 import { commandsOf } from '../kit/page.ts'
+import { assertWelcome } from '../kit/welcome.ts'
 
 /** Cgroup parent for a container outside the quick start's cgroups. */
 const PARENT = '/essaimq-elsewhere'
@@ -59,8 +60,8 @@ async function assertReadmeWorks(): Promise<void> {
   )
 }
 
-async function assertEndsWithLink(output: string): Promise<void> {
-  const [, origin = '', Code] = /(http:\S+)\/#login=(\S+)\n$/.exec(output) ?? assert.fail(output)
+async function assertLinkWorks(output: string): Promise<void> {
+  const [, origin = '', Code] = /(http:\S+)\/#login=(\S+)$/m.exec(output) ?? assert.fail(output)
   const reply = await fetch(`${origin}/login`, { method: 'POST', headers: { origin }, body: JSON.stringify({ Code }) })
   assert.match(await reply.text(), /"Token"/)
 }
@@ -84,18 +85,19 @@ test(
       await startHalfway()
       const up = await runCommand(SCRIPT, [], { timeoutMs: 240_000 })
       assert.equal(up.status, 0, up.stderr + up.stdout)
-      for (const host of ['manager1', 'manager2', 'manager3', 'worker1', 'worker2']) {
-        assert.match(
-          up.stdout,
-          new RegExp(`${host} +→ task demo_web\\.\\d\\.\\w+ on node \\w+ serves client 198\\.18\\.55\\.1$`, 'm'),
-        )
+      assertWelcome(up.stdout)
+      for (const host of ['localhost', ...[11, 12, 13, 21, 22].map((octet) => `198.18.55.${octet}`)]) {
+        const page = await (await fetch(`http://${host}:8080/`)).text()
+        assert.match(page, /^task demo_web\.\d\.\w+ on node \w+ serves client 198\.18\.55\.1$/m)
       }
-      assert.equal(up.stdout.match(/^\w{25}( \*)? +\w+ +Ready +Active/gm)?.length, 5)
+      const status = await runCommand(SCRIPT, ['status'])
+      assert.equal(status.stdout.match(/^\w{25}( \*)? +\w+ +Ready +Active/gm)?.length, 5)
+      assert.match(status.stdout, /lead to manager1: 8080, .*8089, 8000 \(to its port 80\)/)
 
       const again = await runCommand(SCRIPT, [])
       assert.equal(again.status, 0, again.stderr)
-      assert.match(again.stdout, /the cluster exists already/)
-      for (const { stdout } of [up, again]) await assertEndsWithLink(stdout)
+      assert.match(again.stdout, /the nodes exist already/)
+      for (const { stdout } of [up, status, again]) await assertLinkWorks(stdout)
       await eventually('the visitors', async () =>
         (await essaim('service', 'logs', 'demo_web')).includes('url:/missing'),
       )

@@ -13,11 +13,13 @@ import { DOCKER, eventually, ROOT, runCommand, type CommandResult } from '../kit
 const USER_ID = '1234'
 const PROGRAMS = '/usr/local/lib/essaim-tests'
 const DOCKERD_PATH = `${PROGRAMS}/dockerd-26/usr/sbin:${PROGRAMS}/dockerd-26/usr/bin:/usr/sbin:/usr/bin:/sbin:/bin`
-const BUSYBOX_COMMANDS = 'cat chmod cp dirname env id mkdir mkfifo readlink rm sh sleep tar uname'.split(' ')
+const BUSYBOX_COMMANDS = 'bzip2 cat chmod cp dirname env id mkdir mkfifo readlink rm sh sleep tar uname'.split(' ')
 /** BusyBox's `ps` lacks options that POSIX demands. */
-const SYSTEM_COMMANDS = ['curl', 'git', 'ps']
+const SYSTEM_COMMANDS = ['curl', 'git', 'ps', 'zsh']
 /** macOS has bash 3.2, of which Debian has no package. */
 const BASH = process.env['ESSAIM_TEST_BASH'] ?? 'bash'
+/** A Mac's shell. Only when it is interactive and reads its input does it take a `# comment` for arguments. */
+const ZSH = 'PS1= PS2= zsh --no-rcs --interactive --no-zle --no-monitor --no-prompt-sp --no-prompt-cr --err-exit'
 /** Includes the build of the image. */
 const COMMAND_TIMEOUT_MS = 3_600_000
 const DOCKERD_TIMEOUT_MS = 300_000
@@ -106,5 +108,11 @@ export class Laptop {
     console.log(`$ ${script}${input && ` <<< ${input}`}  # ${Math.round(performance.now() - startedMs)} ms\n${stdout}`)
     assert.equal(status, 0, `${script} ${input}\n${stdout}${stderr}`)
     return stdout
+  }
+
+  /** Like `succeed`, but pastes the lines into an interactive zsh. */
+  paste(lines: string): Promise<string> {
+    // Without the redirection, a command could read the later lines.
+    return this.succeed(ZSH, `{\n${lines}\n} </dev/null\n`)
   }
 }

@@ -4,12 +4,13 @@ import { once } from 'node:events'
 import { existsSync, readdirSync, readFileSync, rmSync, statSync } from 'node:fs'
 import { createServer } from 'node:http'
 import { join } from 'node:path'
-import { after, before, test } from 'node:test'
+import { after, before, test, type TestContext } from 'node:test'
 import { setTimeout as delay } from 'node:timers/promises'
 import { buildImage } from '../apps/images.ts'
 import { DOCKER, eventually, ROOT, runCommand } from '../kit/cluster.ts'
 import { followCourse } from '../kit/course.ts'
 import { commandsOf } from '../kit/page.ts'
+import { assertWelcome } from '../kit/welcome.ts'
 import { Laptop, SAVED_IMAGE } from './laptop.ts'
 import { serveRegistries } from './registries.ts'
 
@@ -55,27 +56,38 @@ async function countVisit(): Promise<number> {
   return Number(/^visit (\d+)/.exec(page)?.[1])
 }
 
-async function assertDashboardNeedsLink(output: string): Promise<void> {
-  const [, origin = '', Code] = /(http:\/\/127\.0\.0\.1:\d+)\/#login=(\S+)\n$/.exec(output) ?? assert.fail(output)
+async function assertDashboardNeedsLink(output: string, nodeCount = 5): Promise<void> {
+  const [, origin = '', Code] = /(http:\/\/127\.0\.0\.1:\d+)\/#login=(\S+)$/m.exec(output) ?? assert.fail(output)
   assert.equal((await fetch(`${origin}/v1.47/nodes`)).status, 401)
   const login = await fetch(`${origin}/login`, { method: 'POST', headers: { origin }, body: JSON.stringify({ Code }) })
   const { Token } = (await login.json()) as { Token: string }
   const nodes = await fetch(`${origin}/v1.47/nodes`, { headers: { authorization: `Bearer ${Token}` } })
-  assert.equal(((await nodes.json()) as unknown[]).length, 5)
+  assert.equal(((await nodes.json()) as unknown[]).length, nodeCount)
+}
+
+/** Listens as another program of the laptop, until the test ends. */
+async function takePort(t: TestContext, port: number, host = '127.0.0.1'): Promise<void> {
+  const other = createServer().listen({ host, port })
+  await once(other, 'listening')
+  t.after(() => other.close())
+}
+
+/** Waits for the nodes and the service of the guide for courses. */
+async function awaitCourseCluster(): Promise<void> {
+  const isBack = async (): Promise<boolean> => {
+    const { stdout } = await laptop.run(`${IN_CLUSTER}; docker node ls; curl -sf localhost:8081`)
+    return stdout.match(/ Ready /g)?.length === 3 && stdout.includes('serves client')
+  }
+  await eventually('the cluster of the course', isBack, RECOVERY_TIMEOUT_MS)
 }
 
 test('a fresh checkout starts a cluster with a dashboard, although other programs have some of its ports', async (t) => {
-  for (const address of [
-    { host: '::1', port: 8088 },
-    { host: '127.0.0.1', port: 8089 },
-  ]) {
-    const other = createServer().listen(address)
-    await once(other, 'listening')
-    t.after(() => other.close())
-  }
+  await takePort(t, 8088, '::1')
+  await takePort(t, 8089)
   const output = await laptop.succeed('deploy/quickstart.sh')
-  assert.equal(output.match(/→ task demo_web/g)?.length, 5)
-  assert.match(output, /other programs had them at the start: 8088, 8089$/m)
+  assertWelcome(output)
+  assert.match(await laptop.succeed('curl -sf http://localhost:8080'), /^task demo_web/)
+  assert.match(output, /do not lead to the nodes: 8088, 8089$/m)
   await assertDashboardNeedsLink(output)
   assert.equal(existsSync(join(laptop.checkout, 'node_modules')), false)
   await laptop.succeed('docker images')
@@ -111,19 +123,19 @@ test('with sudo, the quick start neither starts a second cluster nor claims to r
   }
 })
 
-test('the examples of the README work', async () => {
+test('the examples of the README work in zsh', async () => {
   const commands = commandsOf(join(ROOT, 'README.md')).get('Try it') ?? []
-  const output = await laptop.succeed(commands.join('\n'))
-  assert.match(output, /exists already.*^Hello, cluster$.*^Hello, world$/ms)
+  const output = await laptop.paste(commands.join('\n'))
+  assert.match(output, /exist already.*^Hello, cluster$.*^Hello, world$/ms)
 })
 
-test('the commands of the tutorial print what it says', async () => {
+test('the commands of the tutorial print what it says, in zsh', async () => {
   const listResponses = (text: string): readonly string[] => text.match(/Guests: [^`\n]*|visit \d/g) ?? []
   const [start = [], ...later] = commandsOf(join(ROOT, 'docs/tutorial.md')).values()
   const load = `essaim load --input ${await buildImage('postgres')}`
   const script = [...start, load, ...later.slice(0, -1).flat()].join('\n')
   const promised = listResponses(readFileSync(join(ROOT, 'docs/tutorial.md'), 'utf8'))
-  assert.deepEqual(listResponses(await laptop.succeed(script)), promised)
+  assert.deepEqual(listResponses(await laptop.paste(script)), promised)
 })
 
 test("containers use the name server of the laptop's Docker, and replicated volumes find a loop device", async () => {
@@ -131,6 +143,11 @@ test("containers use the name server of the laptop's Docker, and replicated volu
   assert.match(lookup, /198\.18\.55\.22/)
   const mount = '--mount source=kept,target=/data,volume-driver=replicated'
   await laptop.succeed(`${IN_CLUSTER}; essaim service create --quiet --name kept ${mount} essaim/demo:1`)
+})
+
+test('a node loads an archive that is compressed with bzip2', async () => {
+  const load = `${IN_CLUSTER}; docker save essaim/demo:1 | bzip2 | docker load`
+  assert.match(await laptop.succeed(load), /^Loaded image: essaim\/demo:1$/m)
 })
 
 test('`docker stop` shuts a node down as `poweroff` does', async () => {
@@ -179,11 +196,50 @@ test('`down` removes everything, also in a terminal that points at the cluster',
 })
 
 test('a student follows the guide for courses', async () => {
-  await followCourse((script, input) => laptop.succeed(script, input))
+  await followCourse((script, input) => (input === undefined ? laptop.paste(script) : laptop.succeed(script, input)))
+})
+
+test('a node whose container was pruned returns with its data, although its port was taken meanwhile', async (t) => {
+  const readId = `eval "$(deploy/quickstart.sh env node3)"; docker info --format '{{.Swarm.NodeID}}'`
+  const id = await laptop.succeed(readId)
+  await laptop.succeed('deploy/quickstart.sh stop node3; docker container prune --force')
+  await takePort(t, 23713)
+  await laptop.succeed('deploy/quickstart.sh stop node3; deploy/quickstart.sh status')
+  assert.match(await laptop.succeed('deploy/quickstart.sh start node3'), /the API of node3 moves to port 23813/)
+  assert.equal(await laptop.succeed(readId), id)
+  await awaitCourseCluster()
+})
+
+test('a stopped node whose ports were taken meanwhile starts without them, and keeps its files', async (t) => {
+  await laptop.succeed('deploy/quickstart.sh status')
+  await laptop.succeed('deploy/quickstart.sh shell node1', 'echo mine >notes')
+  await laptop.succeed('deploy/quickstart.sh stop node1')
+  for (const port of [3000, 23711]) await takePort(t, port)
+  assert.match(await laptop.succeed('deploy/quickstart.sh start node1'), /do not lead to the nodes: 3000$/m)
+  assert.equal(await laptop.succeed('deploy/quickstart.sh shell node1', 'cat notes'), 'mine\n')
+  await awaitCourseCluster()
+  await assertDashboardNeedsLink(await laptop.succeed('deploy/quickstart.sh status'), 3)
+})
+
+test('the cluster returns after its containers, network and image were pruned, with the ports that are free again', async () => {
+  for (const node of ['node1', 'node2', 'node3']) await laptop.succeed(`deploy/quickstart.sh stop ${node}`)
+  // `docker system prune --all` would also delete the base image, which this laptop cannot pull.
+  await laptop.succeed('docker container prune --force; docker network prune --force')
+  await laptop.succeed('docker image prune --all --force --filter label=essaim.quickstart')
+  await laptop.succeed('deploy/quickstart.sh bare')
+  await awaitCourseCluster()
+  assert.match(await laptop.succeed('deploy/quickstart.sh status'), /lead to node1: 3000, /)
+})
+
+test('a node whose volume was deleted does not start empty', async () => {
+  await laptop.succeed('docker rm --force essaim-quickstart-node3; docker volume rm essaim-quickstart-node3')
+  const { status, stderr } = await laptop.run('deploy/quickstart.sh start node3')
+  assert.match(stderr, /no longer has the volume essaim-quickstart-node3.*quickstart\.sh down/)
+  assert.equal(status, 1)
 })
 
 test('after a reset of Docker, the quick start says how to begin again', async () => {
-  await laptop.succeed(`docker rm --force ${NODES}`)
+  await laptop.succeed(`docker rm --force ${NODES}; docker volume rm $(docker volume ls --quiet)`)
   assert.match((await laptop.run('deploy/quickstart.sh bare')).stderr, /does not have the nodes.*quickstart\.sh down/)
   await laptop.succeed('deploy/quickstart.sh down')
 })

@@ -21,7 +21,7 @@ test('a student follows the guide for courses, and finds the same cluster after 
 
   await removeLeftovers('essaimq')
   rmSync('/run/essaim', { recursive: true })
-  assert.match(await shell('deploy/quickstart.sh bare'), /demo_web +replicated/)
+  assert.match(await shell('deploy/quickstart.sh bare; deploy/quickstart.sh status'), /demo_web +replicated/)
   assert.match(await shell('curl -sf --retry 9 --retry-all-errors http://localhost:8081/'), /serves client/)
   await assert.rejects(shell('deploy/quickstart.sh'), /has other nodes already/)
 })
