@@ -2060,7 +2060,7 @@ export interface Task {
     | undefined;
   /**
    * When its desired state last rose above COMPLETE. Its slot waits for its exit only for a limited time after that.
-   * Version 0.6.0 drops it, and the wait then counts from the task's last change.
+   * Needs level 13. Without it, the wait counts from the task's last change.
    */
   readonly stoppingSinceMs?:
     | number

@@ -89,7 +89,7 @@ const EXECUTORS: Executors = {
   desire(view, { taskId, state }) {
     changeTask(view, taskId, (task) => {
       if (task.desiredState === state) return task
-      const changed = withDesiredState(task, state, view.nowMs)
+      const changed = withDesiredState(task, state, view)
       return task.stop === undefined ? changed : { ...changed, handover: undefined }
     })
   },
@@ -103,7 +103,7 @@ const EXECUTORS: Executors = {
   },
   displace(view, { taskId }) {
     changeTask(view, taskId, (task) => ({
-      ...withDesiredState(task, TaskState.SHUTDOWN, view.nowMs),
+      ...withDesiredState(task, TaskState.SHUTDOWN, view),
       isDisplaced: true,
     }))
   },

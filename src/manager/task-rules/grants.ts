@@ -86,7 +86,7 @@ export function stopExceedingService(view: WriteView, service: Service, user = '
 export function replaceExceedingTask(view: WriteView, task: Task): void {
   const isRemoved = (task.draining ? task.drainTo : task.desiredState) === TaskState.REMOVE
   view.update('task', {
-    ...withDesiredState(task, isRemoved ? TaskState.REMOVE : TaskState.SHUTDOWN, view.nowMs),
+    ...withDesiredState(task, isRemoved ? TaskState.REMOVE : TaskState.SHUTDOWN, view),
     draining: false,
     handover: undefined,
     stop: task.stop && { ...task.stop, timeoutSeconds: REVOKED_GRACE_SECONDS },

@@ -7,6 +7,8 @@ import {
   type Node,
   type Task,
 } from '../../../proto/gen/objects.ts'
+import { STOPPING_TIMES_LEVEL } from '../../shared/base/feature-level.ts'
+import type { WriteView } from '../store/contract.ts'
 import { findBlockingCondition } from '../../shared/causes/conditions.ts'
 import { findTaskCause } from '../../shared/causes/tasks.ts'
 import {
@@ -121,12 +123,13 @@ export function isDrained(node: Node | undefined): boolean {
 }
 
 /** Returns the task with another desired state, and with the time of the first order to stop. */
-export function withDesiredState(task: Task, desiredState: TaskState, nowMs: number): Task {
+export function withDesiredState(task: Task, desiredState: TaskState, view: WriteView): Task {
   const beginsToStop = task.desiredState <= TaskState.COMPLETE && desiredState > TaskState.COMPLETE
-  return { ...task, desiredState, ...(beginsToStop && { stoppingSinceMs: nowMs }) }
+  const isRecorded = beginsToStop && (view.cluster()?.featureLevel ?? 0) >= STOPPING_TIMES_LEVEL
+  return { ...task, desiredState, ...(isRecorded && { stoppingSinceMs: view.nowMs }) }
 }
 
-/** Returns when a task was told to stop. If version 0.6.0 did that, only the task's last change is known. */
+/** Returns when a task was told to stop. Below `STOPPING_TIMES_LEVEL`, only the task's last change is known. */
 export function stoppingSinceMsOf(task: Task): number {
   return task.stoppingSinceMs ?? task.meta?.updatedAtMs ?? 0
 }

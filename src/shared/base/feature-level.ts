@@ -55,6 +55,9 @@ export const RUN_USERS_LEVEL = 12
 /** From this level on, a stack's account records that it has lost a grant. Earlier managers would drop that. */
 export const REVOCATION_LEVEL = 12
 
+/** From this level on, a task records when it was told to stop. Earlier managers would drop that. */
+export const STOPPING_TIMES_LEVEL = 13
+
 /** An agent of this level can be told to keep the assignments that its manager cannot compute. */
 export const KEPT_ASSIGNMENTS_LEVEL = 13
 
