@@ -17,8 +17,6 @@ const MANAGER_ONLY_CALLS = new Set([
   'Control/UpdateCluster',
   'Control/UpdateNode',
   'Control/RemoveNode',
-  'Control/StopStack',
-  'Control/RestartStack',
   'Membership/Join',
   'Membership/Leave',
   'LocalManager/Stop',

@@ -4,7 +4,7 @@ import type { ReleaseReply } from '../../../../proto/gen/releases.ts'
 import type { StackActionReply, StackActionRequest } from '../../../../proto/gen/stops.ts'
 import { authorizeServiceStart, requireEntryPermissions } from '../../../shared/access/index.ts'
 import type { StackAction } from '../../../shared/api-types/stops.ts'
-import { notFound } from '../../../shared/base/errors.ts'
+import { invalidArgument, notFound } from '../../../shared/base/errors.ts'
 import { newClusterObjectId } from '../../../shared/base/ids.ts'
 import type { Random } from '../../../shared/base/random.ts'
 import { actAs, callerIdOf } from '../../control/as-user.ts'
@@ -24,6 +24,8 @@ export function stopHandlers({ store, random }: { readonly store: Store; readonl
     call: CallContext,
   ): Promise<StackActionReply> {
     const { stack } = request
+    // The index of stacks has all other services under this name.
+    if (stack === '') throw invalidArgument('bad-field', 'the name of the stack must not be empty')
     const command = await store.update((view) => {
       requireAllowed(view, stack, call)
       const planned = planCommand(view, action, request, newClusterObjectId(random))

@@ -441,3 +441,10 @@ test('a global replica stops for a planned reboot, and then starts in the same c
   await evict(undefined)
   assert(worker.containers.isRunning(taskId))
 })
+
+test('a stop without the name of a stack is refused, and does not stop the services outside of stacks', async () => {
+  const scene = await deploy(shop())
+  await scene.ask(ControlService.createService, { spec: toPlainSpec('plain', {}, 'shop_default') })
+  await assert.rejects(scene.ask(ControlService.stopStack, StackActionRequest.create()), { code: 'bad-field' })
+  assert.equal(scene.service('plain')?.stop, undefined)
+})
