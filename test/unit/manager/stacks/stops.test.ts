@@ -13,6 +13,7 @@ import {
   toRollback,
   type ServiceSketch,
   type StackSketch,
+  toPlainSpec,
   toRequest,
 } from '../../../sim/release-scene.ts'
 
