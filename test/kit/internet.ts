@@ -46,7 +46,7 @@ export async function putBehindNat(
   )
   await readdress(network, host, `${prefix}.2`, `${prefix}.1`)
   // A network card completes the checksums before a router sees a packet. A virtual link does not, and Linux's NAT then
-  // corrupts the outer checksum of VXLAN packets.
+  // corrupts the outer checksum of VXLAN packets, also those of Swarm. See docs/guides/troubleshooting.md.
   await setChecksumOffload(host, 'off')
   return async () => {
     await setChecksumOffload(host, 'on')
