@@ -1,5 +1,7 @@
 /** Chooses the mode of a tmpfs. */
+import { dirname } from 'node:path'
 import type { Rootfs } from '../../runtime/layers/contract.ts'
+import { isInSystemDirectory } from '../../runtime/spec/mounts.ts'
 import { statImageDirectory } from './image-directories.ts'
 
 /**
@@ -9,6 +11,8 @@ import { statImageDirectory } from './image-directories.ts'
  */
 export function withTmpfsMode(options: readonly string[], rootfs: Rootfs, destination: string): readonly string[] {
   if (options.some((option) => option.startsWith('mode='))) return options
-  const directory = statImageDirectory(rootfs, destination)
+  // The image has a `/dev/shm` too, but the container's own `/dev` hides it.
+  const isHidden = isInSystemDirectory(dirname(destination))
+  const directory = isHidden ? undefined : statImageDirectory(rootfs, destination)
   return [...options, `mode=${directory ? (directory.mode & 0o7777).toString(8) : '1777'}`]
 }

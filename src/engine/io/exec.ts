@@ -223,11 +223,7 @@ export class ExecTable {
     const spec = JSON.parse(
       readFileSync(join(bundleDirectory(this.#context, container.id), 'config.json'), 'utf8'),
     ) as OciSpec
-    const user = resolveUser(
-      request.User || config.User,
-      request.User ? [] : (container.facts.hostConfig.GroupAdd ?? []),
-      accounts,
-    )
+    const user = resolveUser(request.User || config.User, container.facts.hostConfig.GroupAdd ?? [], accounts)
     const tty = request.Tty ?? false
     const linked = linkEnvironment(container, this.#context.options.plane, this.#context.containerIndex)
     const requested = {

@@ -162,6 +162,17 @@ test('a read-only root filesystem refuses writes, a tmpfs in it takes them', asy
   assert.equal(stdout, 'written\n')
 })
 
+test('every user can write to a tmpfs on /dev/shm, unless it has another mode', async () => {
+  for (const [HostConfig, mode] of [
+    [{ Tmpfs: { '/dev/shm': 'size=128m' } }, '1777'],
+    [{ Mounts: [{ Type: 'tmpfs', Target: '/dev/shm/', TmpfsOptions: { SizeBytes: 1 << 27 } }] }, '1777'],
+    [{ Tmpfs: { '/dev/shm': 'mode=750' } }, '750'],
+  ] as const) {
+    const { stdout } = await node.run({ ...shell('busybox stat -c %a /dev/shm'), HostConfig })
+    assert.equal(stdout, `${mode}\n`, JSON.stringify(HostConfig))
+  }
+})
+
 test('limits are written to the cgroups, and update changes them', async () => {
   const id = await node.create({
     Cmd: ['sleep', '1000'],
@@ -226,6 +237,19 @@ test('exec runs beside the first process, with its own exit code', async () => {
   const missing = await node.exec(id, ['nosuch'])
   assert.equal(missing.code, 127)
   assert.match(missing.stdout, /executable file not found/)
+  await node.call('DELETE', `/containers/${id}?force=1`)
+})
+
+test('an exec has the added groups of its container, whatever its user is', async () => {
+  const id = await node.create({ Cmd: ['sleep', '1000'], HostConfig: { GroupAdd: ['999'] } })
+  await node.startContainer(id)
+  for (const [user, groups] of [
+    ['', '0 999'],
+    ['1000', '0 999'],
+    ['web', '33 50 999'],
+    ['web:5', '5 999'],
+  ])
+    assert.equal((await node.exec(id, ['id', '-G'], user)).stdout, `${groups}\n`, user)
   await node.call('DELETE', `/containers/${id}?force=1`)
 })
 

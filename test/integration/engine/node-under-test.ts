@@ -201,9 +201,11 @@ export class NodeUnderTest {
   async exec(
     id: string,
     command: readonly string[],
+    user = '',
   ): Promise<{ readonly code: number; readonly stdout: string; readonly stderr: string }> {
     const created = await this.call('POST', `/containers/${id}/exec`, {
       Cmd: command,
+      User: user,
       AttachStdout: true,
       AttachStderr: true,
     })
