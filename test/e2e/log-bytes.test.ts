@@ -3,7 +3,7 @@
  * once, whole, and with the name of its task. ESSAIM_TEST_SEED chooses the output.
  */
 import assert from 'node:assert/strict'
-import { spawn } from 'node:child_process'
+import { execFileSync, spawn } from 'node:child_process'
 import { existsSync, mkdtempSync, rmSync, truncateSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -11,6 +11,7 @@ import { after, before, test } from 'node:test'
 import fc from 'fast-check'
 import { DOCKER, eventually, PRODUCT, TestCluster, type TestHost } from '../kit/cluster.ts'
 import { settledTasks } from '../kit/service-tasks.ts'
+import { splitFrames } from '../kit/unframe.ts'
 
 const SEED = Number(process.env['ESSAIM_TEST_SEED'] ?? 1)
 const ESSAIM = join(PRODUCT, 'bin/essaim')
@@ -117,6 +118,14 @@ function assertLines(output: string, expect: (lines: readonly string[]) => reado
   }
 }
 
+/** Reads as Dozzle does, which takes each frame for a line and sends Go's zero time. */
+function assertFrames(path: string, written: readonly string[]): void {
+  const url = `http://essaim${path}/logs?stdout=1&stderr=1&timestamps=1&since=-62135596800.000000000`
+  const body = execFileSync('curl', ['--silent', '--fail', '--unix-socket', m1.socket, url], { maxBuffer: 1 << 26 })
+  const frames = splitFrames(body).map(({ data }) => data.toString('latin1').replace(/^\S{29}Z /, ''))
+  assert.deepEqual(frames.map(shorten).sort(), written.map((line) => shorten(`${line}\n`)).sort(), path)
+}
+
 /** A search responds in JSON, which replaces the bytes that are no UTF-8. */
 const asUtf8 = (line: string): string => Buffer.from(Buffer.from(line, 'latin1').toString()).toString('latin1')
 const isError = (line: string): boolean => line.includes('ERROR') && line.endsWith(': db')
@@ -169,6 +178,11 @@ for (const [name, flags, redirect] of [
     assertLines(await read(ESSAIM, 'service', 'logs', name), all, 'essaim')
     // Docker's client shows the output of a terminal only without names.
     if (name !== 'terminal') assertLines(await read(DOCKER, 'service', 'logs', name), all, 'docker')
+    if (name !== 'terminal') {
+      assertFrames(`/services/${name}`, [...OUTPUT.values()].flat())
+      const taskId = await m1.docker('service', 'ps', '--quiet', '--filter', `name=${name}.1`, name)
+      assertFrames(`/tasks/${taskId}`, OUTPUT.get(1) ?? [])
+    }
     const tail = await read(ESSAIM, 'service', 'logs', '--tail', String(TAIL), name)
     assertLines(tail, (lines) => all(lines).slice(-TAIL), 'tail')
     const errors = (lines: readonly string[]) => all(lines).filter((_, index) => isError(lines[index] ?? ''))

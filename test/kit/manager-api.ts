@@ -139,6 +139,7 @@ export class ManagerApi implements AsyncDisposable {
         pinImages(ctx, { control, resolveImage, hasPulled: () => false }, spec, current),
       localNetworkName: (reference) => (reference === 'mybridge' ? 'mybridge' : undefined),
       generateName: () => `bold_bee${(names += 1)}`,
+      nowMs: () => Date.now(),
     }
     const networks: Parameters<typeof networkRoutes>[0] = {
       plane,
@@ -176,7 +177,7 @@ export class ManagerApi implements AsyncDisposable {
         networks,
         peers: { askAll: async () => [], call: refuseCall, stream: refuseCall },
       }),
-      ...taskRoutes({ control, localNodeId: () => 'node1' }),
+      ...taskRoutes({ ...services, localNodeId: () => 'node1' }),
       ...nodeRoutes({ control }),
       ...secretRoutes({ control }),
       ...stackVariableRoutes({ control }),

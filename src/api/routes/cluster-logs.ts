@@ -8,12 +8,13 @@ import { formatTimestampNs } from '../../runtime/log/index.ts'
 import { translateEngineError } from '../../shared/causes/foreign-texts.ts'
 import type { ControlClient } from '../control-client.ts'
 import type { RouteContext } from '../route.ts'
-import { MAX_TIME_MS } from './logs.ts'
+import { parseInstantMs } from './instant.ts'
 
 export interface ClusterLogDeps {
   readonly control: ControlClient
   /** Searches the nodes' archives. Without it, only the logs of containers are read. */
   clusterLogs?(): Promise<ClusterLogs>
+  nowMs(): number
 }
 
 /** The caller has checked that the user may see the service. */
@@ -35,7 +36,7 @@ export async function writeClusterLogs(
   deps: ClusterLogDeps,
   selection: LogSelection,
 ): Promise<void> {
-  const options = logOptions(ctx)
+  const options = logOptions(ctx, deps.nowMs())
   const { tty } = selection
   const type =
     tty || ctx.version < FRAMED_TYPE_SINCE
@@ -58,7 +59,7 @@ async function* readLines(
   options: LogOptions,
   signal: AbortSignal,
 ): AsyncGenerator<readonly LogLine[]> {
-  const since = formatTimestampNs(BigInt(Math.min(options.sinceMs, MAX_TIME_MS)) * 1_000_000n)
+  const since = formatTimestampNs(BigInt(options.sinceMs) * 1_000_000n)
   const stream = options.stdout === options.stderr ? undefined : options.stdout ? 'stdout' : 'stderr'
   const logs = options.tail < 0 ? await deps.clusterLogs?.() : undefined
   const archived = await logs?.archived(serviceId, { task: taskId, since, stream }, signal)
@@ -100,7 +101,7 @@ function fromFoundLine({ Time, TaskID, ServiceID, NodeID, Stream, Text, Attribut
   }
 }
 
-function logOptions(ctx: RouteContext): LogOptions {
+function logOptions(ctx: RouteContext, nowMs: number): LogOptions {
   const stdout = ctx.query.flag('stdout')
   const stderr = ctx.query.flag('stderr')
   if (!stdout && !stderr) throw invalidArgument('bad-parameter', 'Bad parameters: you must choose at least one stream')
@@ -109,7 +110,7 @@ function logOptions(ctx: RouteContext): LogOptions {
     stdout,
     stderr,
     tail: parseTail(ctx),
-    sinceMs: parseSince(ctx),
+    sinceMs: Math.floor(parseInstantMs('since', ctx.query.text('since'), nowMs) ?? 0),
     untilMs: 0,
   }
 }
@@ -120,17 +121,6 @@ function parseTail(ctx: RouteContext): number {
   if (/^-\d+$/.test(text)) throw invalidArgument('bad-parameter', 'negative tail values not supported')
   if (!/^\d+$/.test(text)) throw invalidArgument('bad-parameter', 'tail value must be a positive integer or "all"')
   return Number(text)
-}
-
-/**
- * Returns the parameter `since` in milliseconds. It is sent in seconds since the Unix epoch, with or without a
- * fraction.
- */
-function parseSince(ctx: RouteContext): number {
-  const text = ctx.query.text('since') ?? ''
-  if (text === '') return 0
-  if (!/^\d+(\.\d+)?$/.test(text)) throw invalidArgument('bad-parameter', `invalid value for since: ${text}`)
-  return Math.floor(Number(text) * 1_000)
 }
 
 function toWarning(

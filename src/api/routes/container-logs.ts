@@ -1,17 +1,9 @@
 /** The response of `/containers/{id}/logs`. Lines are encoded and sent in batches, as fast as the client reads. */
-import { invalidArgument } from '../../shared/base/errors.ts'
 import type { ContainerEngine, LogEntry, LogOptions } from '../../engine/contract.ts'
+import { MAX_LINE_BYTES, MAX_MESSAGE_BYTES, wholeLines } from '../../runtime/log/index.ts'
 import type { RouteContext } from '../route.ts'
+import { parseInstantNs } from './instant.ts'
 import { flushed, HEAD_BYTES, streamType, writeHead } from './stdio-stream.ts'
-
-function timeNs(text: string | undefined): bigint | undefined {
-  if (text === undefined || text === '' || text === '0') return undefined
-  const match = /^(\d+)(?:\.(\d{1,9})\d*)?$/.exec(text)
-  if (match) return BigInt(match[1] ?? 0) * 1_000_000_000n + BigInt((match[2] ?? '').padEnd(9, '0'))
-  const ms = Date.parse(text)
-  if (Number.isNaN(ms)) throw invalidArgument('bad-time', `invalid value for "since" or "until": ${text}`)
-  return BigInt(ms) * 1_000_000n
-}
 
 function parseTail(text: string | undefined): number | undefined {
   if (text === undefined || text === '' || text === 'all') return undefined
@@ -19,33 +11,45 @@ function parseTail(text: string | undefined): number | undefined {
   return /^\d+$/.test(text) ? count : undefined
 }
 
-function logOptions({ query }: RouteContext): LogOptions {
+function logOptions({ query }: RouteContext, nowMs: number): LogOptions {
   const tail = parseTail(query.text('tail'))
-  const sinceNs = timeNs(query.text('since'))
-  const untilNs = timeNs(query.text('until'))
+  const sinceNs = parseInstantNs('since', query.text('since'), nowMs)
   return {
     stdout: query.flag('stdout'),
     stderr: query.flag('stderr'),
     follow: query.flag('follow'),
     ...(tail === undefined ? {} : { tail }),
     ...(sinceNs === undefined ? {} : { sinceNs }),
-    ...(untilNs === undefined ? {} : { untilNs }),
   }
 }
 
-/** @throws invalid-argument `bad-time` if `since` or `until` is malformed */
-export async function logs(ctx: RouteContext, engine: ContainerEngine): Promise<void> {
-  const { tty, attributes, batches } = await engine.logs(ctx.params['id'] ?? '', logOptions(ctx), ctx.signal)
+/**
+ * Sends one line in each frame, because clients take a frame for a line.
+ *
+ * @throws invalid-argument `bad-parameter` if `since` or `until` is malformed
+ */
+export async function logs(ctx: RouteContext, engine: ContainerEngine, nowMs: number): Promise<void> {
+  const options = logOptions(ctx, nowMs)
+  const untilNs = parseInstantNs('until', ctx.query.text('until'), nowMs)
+  const { tty, attributes, batches } = await engine.logs(ctx.params['id'] ?? '', options, ctx.signal)
   const out = ctx.stream(200, streamType(tty, ctx.version))
-  const encoder = new LogEncoder({
+  const form = {
     framed: !tty,
     timestamps: ctx.query.flag('timestamps'),
     details: ctx.query.flag('details') ? `${formatDetails(attributes)} ` : '',
-  })
-  for await (const batch of batches) {
+  }
+  const encoder = new LogEncoder(form)
+  for await (const batch of wholeLines(batches, maxHeldBytes(form, options), untilNs)) {
     if (!(await flushed(out, encoder.encode(batch), ctx.signal))) return
   }
   out.end()
+}
+
+/** Returns how much of a line may wait for its end. */
+function maxHeldBytes({ framed, timestamps }: LogForm, { follow }: LogOptions): number {
+  if (!framed) return 0
+  // A progress bar writes no newline. Its follower waits no longer than with Docker.
+  return follow && !timestamps ? MAX_MESSAGE_BYTES : MAX_LINE_BYTES
 }
 
 interface LogForm {

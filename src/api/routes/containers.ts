@@ -25,6 +25,7 @@ export interface ContainerRouteOptions {
   readonly listNamed?: ((name: string) => readonly string[]) | undefined
   /** Resolves after a period, or immediately when the signal aborts. Sets the interval of `stats`. */
   readonly pause: (ms: number, signal: AbortSignal) => Promise<void>
+  nowMs(): number
 }
 
 type Filters = ReadonlyMap<string, readonly string[]>
@@ -49,7 +50,13 @@ export function containerRoutes(engine: ContainerEngine, options: ContainerRoute
       role: 'admin',
       handle: async (ctx) => ctx.json(200, await engine.top(id(ctx), ctx.query.text('ps_args') ?? '-ef')),
     },
-    { method: 'GET', path: '/containers/{id}/logs', role: 'viewer', long: follows, handle: (ctx) => logs(ctx, engine) },
+    {
+      method: 'GET',
+      path: '/containers/{id}/logs',
+      role: 'viewer',
+      long: follows,
+      handle: (ctx) => logs(ctx, engine, options.nowMs()),
+    },
     {
       method: 'GET',
       path: '/containers/{id}/changes',

@@ -7,7 +7,7 @@ import { readHistory, withoutOutput, type HistoryQuery } from '../../monitoring/
 import type { HistoryStore } from '../../monitoring/history/index.ts'
 import type { ApiRoute } from '../route.ts'
 import { ownRoute, type RouteCall } from '../own-route.ts'
-import { parseInstant } from './system.ts'
+import { parseInstantMs } from './instant.ts'
 
 const DEFAULT_RANGE_MS = 24 * 3_600_000
 
@@ -30,10 +30,8 @@ const badParameter = (message: string): Error => invalidArgument('bad-parameter'
 
 function parseQuery({ query, user }: RouteCall<'GET /history'>, nowMs: number): HistoryQuery {
   const { tail, level } = query
-  const [since, untilMs] = (['since', 'until'] as const).map((name) => {
-    const instantNs = parseInstant(name, query[name], nowMs)
-    return instantNs && instantNs / 1e6
-  })
+  const since = parseInstantMs('since', query.since, nowMs)
+  const untilMs = parseInstantMs('until', query.until, nowMs)
   const sinceMs = query.since ? (since ?? 0) : (untilMs ?? nowMs) - DEFAULT_RANGE_MS
   if (untilMs !== undefined && untilMs < sinceMs) throw badParameter('`since` time must be before `until` time')
   const isAdmin = user === undefined || hasRole(user, 'admin')

@@ -2,14 +2,11 @@
 import { visibleStacks } from '../../shared/access/index.ts'
 import type { LogQuery, LogSearchMessage } from '../../shared/api-types/logs.ts'
 import { invalidArgument, messageOf } from '../../shared/base/errors.ts'
-import { instantMs } from '../../shared/base/units.ts'
 import type { ClusterLogs, LogSearch } from '../../monitoring/history/logs/index.ts'
-import { formatTimestampNs, parseTimestampNs } from '../../runtime/log/index.ts'
+import { formatTimestampNs } from '../../runtime/log/index.ts'
 import type { ApiRoute } from '../route.ts'
 import { ownRoute, type RouteCall } from '../own-route.ts'
-
-/** The year 9999. */
-export const MAX_TIME_MS = 253e12
+import { parseInstantNs } from './instant.ts'
 
 export interface LogRouteDeps {
   /** Loads the code at the first call. */
@@ -44,13 +41,14 @@ function refuse(parameter: string, expected: string): never {
 
 function parseSearch(query: LogQuery, nowMs: number): LogSearch {
   const { tail, stream, follow = false } = query
-  if (follow && query.until) refuse('until', 'it cannot be combined with follow')
+  const until = parseTime(query, 'until', nowMs)
+  if (follow && until !== undefined) refuse('until', 'it cannot be combined with follow')
   return {
     services: query.service ?? [],
     stacks: query.stack ?? [],
     task: query.task,
     since: parseTime(query, 'since', nowMs),
-    until: parseTime(query, 'until', nowMs),
+    until,
     grep: parsePattern(query.grep ?? ''),
     ignoreCase: query.ignoreCase ?? false,
     stream,
@@ -60,12 +58,8 @@ function parseSearch(query: LogQuery, nowMs: number): LogSearch {
 }
 
 function parseTime(query: LogQuery, name: 'since' | 'until', nowMs: number): string | undefined {
-  const text = query[name]
-  if (!text) return undefined
-  const ms = instantMs(text, nowMs)
-  if (ms === undefined || ms > MAX_TIME_MS)
-    refuse(name, 'seconds since 1970, a time in RFC 3339 or a duration is expected')
-  return formatTimestampNs((ms > 0 ? parseTimestampNs(text) : 0n) ?? BigInt(Math.round(ms * 1_000)) * 1_000n)
+  const ns = parseInstantNs(name, query[name], nowMs)
+  return ns === undefined ? undefined : formatTimestampNs(ns)
 }
 
 function parsePattern(text: string): string {

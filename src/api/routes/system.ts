@@ -1,6 +1,5 @@
 /** The routes `/_ping`, `/version`, `/info`, `/events`, `/system/df` and `/auth`. */
 import { invalidArgument } from '../../shared/base/errors.ts'
-import { ageNs } from '../../shared/base/units.ts'
 import type { EngineEvent } from '../../shared/api-types/events.ts'
 import type { AuthConfig } from '../../shared/api-types/images.ts'
 import { badAuthField } from '../../shared/api-types/registry-auth.ts'
@@ -8,6 +7,7 @@ import type { DiskUsage, SystemInfo, VersionReply } from '../../shared/api-types
 import { checkFilterKeys, type ApiRoute, type RouteContext } from '../route.ts'
 import { diskUsageFor, eventContentType, eventFor, hasEvent, infoFor } from '../versions/system.ts'
 import { eventMatches, EVENT_FILTERS } from './event-filters.ts'
+import { parseInstantNs } from './instant.ts'
 
 /** Maximum number of queued events. A client that reads too slowly is disconnected at this limit. */
 const EVENT_QUEUE_LIMIT = 10_000
@@ -80,31 +80,14 @@ async function diskUsage(ctx: RouteContext, deps: SystemDeps): Promise<void> {
   ctx.json(200, diskUsageFor(ctx.version, await deps.diskUsage(selection.types), selection))
 }
 
-/**
- * Parses seconds since the epoch, an RFC 3339 time, or an age (`10m`), like Docker's GetTimestamp. Returns nanoseconds
- * since the epoch.
- *
- * @throws invalid-argument `bad-parameter` for any other text
- */
-export function parseInstant(name: string, text: string | undefined, nowMs: number): number | undefined {
-  if (text === undefined || text === '' || text === '0') return undefined
-  if (/^\d+(\.\d+)?$/.test(text)) return Number(text) * 1e9
-  const agoNs = ageNs(text)
-  if (agoNs !== undefined) return nowMs * 1e6 - agoNs
-  const parsed = Date.parse(text)
-  if (Number.isNaN(parsed))
-    throw invalidArgument(
-      'bad-parameter',
-      `invalid value "${text}" for parameter "${name}": a Unix time, RFC 3339 or a duration such as 10m is expected`,
-    )
-  return parsed * 1e6
-}
-
 async function events(ctx: RouteContext, deps: SystemDeps): Promise<void> {
   const filters = ctx.query.filters()
   checkFilterKeys(filters, EVENT_FILTERS)
-  const since = parseInstant('since', ctx.query.text('since'), deps.now())
-  const until = parseInstant('until', ctx.query.text('until'), deps.now())
+  const [since, until] = (['since', 'until'] as const).map((name) => {
+    const ns = parseInstantNs(name, ctx.query.text(name), deps.now())
+    // The time of an event is a number, so the limits have to be rounded in the same way.
+    return ns === undefined ? undefined : Number(ns)
+  })
   if (since !== undefined && until !== undefined && until < since)
     throw invalidArgument('bad-parameter', '`since` time must be before `until` time')
   const isSelected = (event: EngineEvent): boolean =>

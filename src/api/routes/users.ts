@@ -31,7 +31,7 @@ import type { HistoryStore } from '../../monitoring/history/index.ts'
 import type { ControlClient } from '../control-client.ts'
 import type { ApiRoute } from '../route.ts'
 import { ownRoute, type Caller, type RouteCall } from '../own-route.ts'
-import { parseInstant } from './system.ts'
+import { parseInstantMs } from './instant.ts'
 import { readReply } from './releases.ts'
 
 export interface UserRouteDeps {
@@ -255,10 +255,8 @@ async function audit(
   { historyStore, now }: UserRouteDeps,
 ): Promise<readonly AuditEntry[]> {
   const { user: users, tail: limit } = query
-  const [sinceMs, untilMs] = (['since', 'until'] as const).map((name) => {
-    const instantNs = parseInstant(name, query[name], now())
-    return instantNs && instantNs / 1e6
-  })
+  const sinceMs = parseInstantMs('since', query.since, now())
+  const untilMs = parseInstantMs('until', query.until, now())
   const { records } = await historyStore.query({ kinds: ['audit', 'audit-failure'], users, sinceMs, untilMs, limit })
   return records.map(({ atMs, user, data }) => ({
     // Entries of earlier builds have no credential.

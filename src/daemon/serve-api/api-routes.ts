@@ -169,6 +169,7 @@ export function createAdminDeps(
     peers,
     control,
     clusterLogs,
+    nowMs: () => parts.clock.wallMs(),
     async pinImages(ctx, spec, current) {
       const stack = ownerOf(spec.annotations?.labels)
       const account = stack === '' ? undefined : await control.getStackAccount({ reference: stack }, ctx.signal)
@@ -199,7 +200,7 @@ export function createRunDeps(parts: RouteParts, releases: ReleaseRouteDeps): Ru
 
 /** Returns the routes whose responses depend on this node's manager. */
 function clusterRoutes(parts: RouteParts, control: ControlClient, resolver: ImageResolver): readonly ApiRoute[] {
-  const { engine, plane, swarm, bus, clock, clusterLogs } = parts
+  const { engine, plane, swarm, bus, clock } = parts
   const services = createAdminDeps(parts, control, resolver)
   return [
     ...networkRoutes({
@@ -219,7 +220,7 @@ function clusterRoutes(parts: RouteParts, control: ControlClient, resolver: Imag
     ...nodeRoutes({ control }),
     ...serviceRoutes(services),
     ...releaseRoutes(services),
-    ...taskRoutes({ control, clusterLogs, localNodeId: () => swarm.identity()?.nodeId }),
+    ...taskRoutes({ ...services, localNodeId: () => swarm.identity()?.nodeId }),
     ...secretRoutes({ control }),
     ...stackVariableRoutes({ control }),
     ...containmentRoutes({ control }),
@@ -255,7 +256,12 @@ export function ownContainerRoutes(
 ): readonly ApiRoute[] {
   const commands = createContainerCommands(engine, findWorker)
   return [
-    ...containerRoutes(engine, { commands, listNamed, pause: (ms, signal) => sleepUnlessAborted(clock, ms, signal) }),
+    ...containerRoutes(engine, {
+      commands,
+      listNamed,
+      pause: (ms, signal) => sleepUnlessAborted(clock, ms, signal),
+      nowMs: () => clock.wallMs(),
+    }),
     ...execRoutes(engine),
     forwardRoute(engine),
   ]

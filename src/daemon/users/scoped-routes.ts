@@ -82,7 +82,7 @@ export class ScopedRoutes {
   }
 
   #create(user: StoredUser, route: ApiRoute): readonly ApiRoute[] {
-    const { swarm, clock, clusterLogs } = this.#needs.parts
+    const { swarm, clock } = this.#needs.parts
     const services = createUserDeps(this.#needs.parts, user, this.#images)
     const { control } = services
     const releases = { ...services, control: this.#withTurns(user, control) }
@@ -91,7 +91,7 @@ export class ScopedRoutes {
       ...nodeRoutes({ control }),
       ...serviceRoutes(services),
       ...releaseRoutes(releases),
-      ...taskRoutes({ control, clusterLogs, localNodeId: () => swarm.identity()?.nodeId }),
+      ...taskRoutes({ ...services, localNodeId: () => swarm.identity()?.nodeId }),
       ...secretRoutes({ control }),
       ...stackVariableRoutes({ control }),
       ...containmentRoutes({ control }),
@@ -124,6 +124,7 @@ export function createUserDeps(
     peers,
     control,
     clusterLogs,
+    nowMs: () => clock.wallMs(),
     async pinImages(ctx, spec, current) {
       const stack = chooseStack({ user }, spec.annotations, current && { spec: current })
       const account = await control.getStackAccount({ reference: stack }, ctx.signal)

@@ -7,8 +7,9 @@ import type { LogLine } from './format.ts'
 import type { LogMessage } from './targets/contract.ts'
 
 const NEWLINE = 0x0a
-const MAX_MESSAGE_BYTES = 16 * 1024
-/** A longer line of a task is divided. Each reader of a log may hold this much for each stream. */
+/** Docker divides longer lines. */
+export const MAX_MESSAGE_BYTES = 16 * 1024
+/** A longer line is divided. Each reader of a log may hold this much for each stream. */
 export const MAX_LINE_BYTES = 256 * 1024
 /** A reader that starts in the middle of a log goes back this far for the beginning of its first lines. */
 export const LOOK_BACK_BYTES = MAX_LINE_BYTES + 64 * 1024
@@ -72,22 +73,46 @@ export class MessageAssembly {
 }
 
 /**
- * Yields the lines of a log with their parts joined. They are copies, and stay valid. Each ends with a newline, because
- * a line of another task may follow it. Each has the time of its end, so that a reader can continue at a time.
+ * Yields non-empty batches of lines with their parts joined, and neither adds nor drops a byte. A batch is valid until
+ * the next one is requested. Each line has the time of its end, so that a reader can continue at a time. Lines that
+ * have not ended come last.
+ *
+ * @param maxBytes a line that reaches this length is divided
+ * @param untilNs lines that end after this time are left out, with their beginnings
  */
-export async function* joinedLines(batches: AsyncIterable<readonly LogLine[]>): AsyncGenerator<LogLine> {
-  const assembly = new MessageAssembly(MAX_LINE_BYTES)
+export async function* wholeLines(
+  batches: AsyncIterable<readonly LogLine[]>,
+  maxBytes: number,
+  untilNs?: bigint,
+): AsyncGenerator<readonly LogLine[]> {
+  const assembly = new MessageAssembly(maxBytes)
   let timestampNs = 0n
-  const toLine = ({ stream, text }: LogMessage): LogLine => ({
-    stream,
-    timestampNs,
-    line: Buffer.concat([text, Buffer.of(NEWLINE)]),
-  })
   const add = (part: LogLine): LogLine | [] => {
     timestampNs = part.timestampNs
+    if (assembly.empty && part.line.at(-1) === NEWLINE) return part
     const message = assembly.add(part)
-    return message ? toLine(message) : []
+    if (message === undefined) return []
+    return { stream: part.stream, timestampNs, line: message.partial ? message.text : withNewline(message.text) }
   }
-  for await (const batch of batches) yield* batch.flatMap(add)
-  yield* assembly.rest().map(toLine)
+  for await (const batch of batches) {
+    const firstTooLate = untilNs === undefined ? -1 : batch.findIndex((part) => part.timestampNs > untilNs)
+    const lines = (firstTooLate < 0 ? batch : batch.slice(0, firstTooLate)).flatMap(add)
+    if (lines.length > 0) yield lines
+    if (firstTooLate >= 0) return
+  }
+  if (!assembly.empty) yield assembly.rest().map(({ stream, text }) => ({ stream, timestampNs, line: text }))
 }
+
+/**
+ * Yields the whole lines of a log as copies, which stay valid. Each ends with a newline, because a line of another task
+ * may follow it.
+ */
+export async function* joinedLines(batches: AsyncIterable<readonly LogLine[]>): AsyncGenerator<LogLine> {
+  for await (const lines of wholeLines(batches, MAX_LINE_BYTES))
+    yield* lines.map(({ line, ...rest }) => ({
+      ...rest,
+      line: line.at(-1) === NEWLINE ? Buffer.from(line) : withNewline(line),
+    }))
+}
+
+const withNewline = (text: Buffer): Buffer => Buffer.concat([text, Buffer.of(NEWLINE)])

@@ -22,16 +22,35 @@ export function ageNs(text: string): number | undefined {
 }
 
 /**
- * Parses a time as filters give it: seconds since the epoch, a date in RFC 3339 (UTC if it has no zone), or a duration
- * before `nowMs`. Returns milliseconds since the epoch; undefined for any other text.
+ * Parses a time as filters and parameters give it: seconds since the epoch, a date in RFC 3339 (UTC if it has no zone),
+ * or a duration before `nowMs`. Returns nanoseconds since the epoch; undefined for any other text.
  */
-export function instantMs(text: string, nowMs: number): number | undefined {
-  if (/^\d+(\.\d+)?$/.test(text)) return Number(text) * 1_000
+export function instantNs(text: string, nowMs: number): bigint | undefined {
+  const [, seconds, fraction] = /^(-?\d+)(?:\.(\d+))?$/.exec(text) ?? []
+  // As in Go's `time.Unix`, the fraction also counts forwards from negative seconds.
+  if (seconds !== undefined) return BigInt(seconds) * 1_000_000_000n + fractionNs(fraction)
   const agoNs = ageNs(text)
-  if (agoNs !== undefined) return nowMs - agoNs / 1e6
+  if (agoNs === undefined) return dateNs(text)
+  return Number.isFinite(agoNs) ? BigInt(Math.round(nowMs * 1_000)) * 1_000n - BigInt(agoNs) : undefined
+}
+
+function dateNs(text: string): bigint | undefined {
   if (!/^\d{4}-\d\d-\d\d/.test(text)) return undefined
   const ms = Date.parse(/T[\d:.]+$/.test(text) ? `${text}Z` : text)
-  return Number.isNaN(ms) ? undefined : ms
+  if (Number.isNaN(ms)) return undefined
+  return BigInt(Math.floor(ms / 1_000)) * 1_000_000_000n + fractionNs(/:\d\d\.(\d+)/.exec(text)?.[1])
+}
+
+/** Converts the decimal places of a second. */
+const fractionNs = (digits = ''): bigint => BigInt(digits.slice(0, 9).padEnd(9, '0'))
+
+/** Converts nanoseconds to milliseconds. It keeps the microseconds, which a number can hold exactly. */
+export const toMs = (ns: bigint): number => Number(ns / 1_000n) / 1_000
+
+/** Parses a time like `instantNs`, and returns milliseconds since the epoch. */
+export function instantMs(text: string, nowMs: number): number | undefined {
+  const ns = instantNs(text, nowMs)
+  return ns === undefined ? undefined : toMs(ns)
 }
 
 /** Parses a size such as `64m` or `1.5GiB`, in powers of 1024. Returns undefined for any other text. */

@@ -163,7 +163,10 @@ const routes = [
   ping,
   ...networks,
   headPing,
-  ...containerRoutes(served, { pause: (ms, signal) => sleep(clock, ms, signal).catch(() => undefined) }),
+  ...containerRoutes(served, {
+    pause: (ms, signal) => sleep(clock, ms, signal).catch(() => undefined),
+    nowMs: () => clock.wallMs(),
+  }),
   ...execRoutes(served),
 ]
 const api = createApiServer({ routes, logger }, { version: 'test' })

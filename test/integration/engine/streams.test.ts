@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { after, before, test } from 'node:test'
 import WebSocket from 'ws'
 import { eventually } from '../../kit/cluster.ts'
-import { unframe } from '../../kit/unframe.ts'
+import { splitFrames, unframe } from '../../kit/unframe.ts'
 import { NodeUnderTest } from './node-under-test.ts'
 
 const node = new NodeUnderTest()
@@ -117,6 +117,26 @@ test('a log that rotates loses no line, to a follower nor to a later reader', as
     names.some((name) => name.endsWith('.gz')),
     names.join(),
   )
+})
+
+test('each frame of a log has one line, also after a burst', async () => {
+  const burst = 'busybox seq 100000 120000 >/burst; busybox cat /burst'
+  const id = await node.create(shell(`${burst}; printf half; echo other >&2; sleep 0.2; echo rest; printf end`))
+  await node.startContainer(id)
+  const read = async (query: string): Promise<readonly string[]> => {
+    const { body } = await node.call('GET', `/containers/${id}/logs?stdout=1&${query}`)
+    return splitFrames(body).map(({ data }) => data.toString())
+  }
+  const expected = [...Array.from({ length: 20_001 }, (_, index) => `${100_000 + index}\n`), 'halfrest\n', 'end']
+  assert.deepEqual(await read('follow=1'), expected)
+  const stamped = await read('timestamps=1')
+  assert.deepEqual(
+    stamped.map((frame) => frame.replace(/^\S{29}Z /, '')),
+    expected,
+  )
+  assert.deepEqual(await read('tail=2'), expected.slice(-2))
+  const goZeroTime = '-62135596800.000000000'
+  assert.deepEqual(await read(`since=${goZeroTime}&until=${goZeroTime}`), expected)
 })
 
 test('details are the labels, variables and tag that the log options name', async () => {
