@@ -1069,6 +1069,13 @@ export interface Service {
   readonly staysFinished?:
     | boolean
     | undefined;
+  /**
+   * It had finished when a command ran it again. A new version of a service that still runs loses the mark. From
+   * feature level 13.
+   */
+  readonly isRepeated?:
+    | boolean
+    | undefined;
   /** The form of these two fields in version 0.5.0. */
   readonly setup?:
     | Service_Setup
@@ -1216,7 +1223,7 @@ export interface Release {
   /** By the leader's own clock, for people. */
   readonly createdAtMs: number;
   readonly endedAtMs: number;
-  /** Why it rolls back, or has failed. */
+  /** Why it rolls back, or has failed. From feature level 13, it may still be running the steps of other services. */
   readonly error: string;
   readonly cancelled: boolean;
   readonly failedTaskId: string;
@@ -1252,8 +1259,8 @@ export interface Release {
     | number
     | undefined;
   /**
-   * It leaves all services as they are if it does not complete: the stack has no working version to return to, or a
-   * later command has replaced the release. From feature level 12.
+   * It leaves all services as they are if it does not complete: the stack has no working version to return to, a
+   * later command has replaced the release, or its only failures are isolated. From feature level 12.
    */
   readonly skipsRollback?:
     | boolean
@@ -1305,7 +1312,7 @@ export interface ReleaseStep {
   readonly serviceId: string;
   /** It starts when these services fulfil their conditions. */
   readonly needs: readonly ReleaseDependency[];
-  /** The step starts tasks, which the release verifies. */
+  /** The step starts tasks, which the release verifies. It is reset if the release continues without this step. */
   readonly watched: boolean;
   /** A service that it needs has lost a node, so the responses of its tasks are no longer evaluated. */
   readonly lostDependency?:
@@ -1436,6 +1443,10 @@ export interface ReleaseService {
     | undefined;
   /** Before the release, it had `Service.unverified` without `was_interrupted`. From feature level 12. */
   readonly wasUnverified?:
+    | boolean
+    | undefined;
+  /** Before the release, it was in a crash loop, or had crashed for the last time. From feature level 13. */
+  readonly wasCrashing?:
     | boolean
     | undefined;
   /** The volume whose database is upgraded before the service is written. */
@@ -1825,7 +1836,11 @@ export interface Supervision {
   /** The node restarts a container that has been healthy, and then fails its check. */
   readonly restartsUnhealthy: boolean;
   /** The `container_name`, if it is valid for all users. With it, the node finds the replica without a manager. */
-  readonly containerName?: string | undefined;
+  readonly containerName?:
+    | string
+    | undefined;
+  /** It repeats a finished service without a restart policy, so only a kill is followed by a restart. From level 13. */
+  readonly isRepeat?: boolean | undefined;
 }
 
 export interface ProcessStatus {
@@ -8724,6 +8739,7 @@ function createBaseService(): Service {
     behavesAsInCompose: undefined,
     followsFile: undefined,
     staysFinished: undefined,
+    isRepeated: undefined,
     setup: undefined,
     suspended: undefined,
     stop: undefined,
@@ -8793,6 +8809,9 @@ export const Service = {
     }
     if (message.staysFinished !== undefined) {
       writer.uint32(4168).bool(message.staysFinished);
+    }
+    if (message.isRepeated !== undefined) {
+      writer.uint32(5040).bool(message.isRepeated);
     }
     if (message.setup !== undefined) {
       Service_Setup.encode(message.setup, writer.uint32(1842).fork()).ldelim();
@@ -8961,6 +8980,13 @@ export const Service = {
 
           message.staysFinished = reader.bool();
           continue;
+        case 630:
+          if (tag !== 5040) {
+            break;
+          }
+
+          message.isRepeated = reader.bool();
+          continue;
         case 230:
           if (tag !== 1842) {
             break;
@@ -9068,6 +9094,7 @@ export const Service = {
     message.behavesAsInCompose = object.behavesAsInCompose ?? undefined;
     message.followsFile = object.followsFile ?? undefined;
     message.staysFinished = object.staysFinished ?? undefined;
+    message.isRepeated = object.isRepeated ?? undefined;
     message.setup = (object.setup !== undefined && object.setup !== null)
       ? Service_Setup.fromPartial(object.setup)
       : undefined;
@@ -11094,6 +11121,7 @@ function createBaseReleaseService(): ReleaseService {
     isRecreated: undefined,
     wasStopped: undefined,
     wasUnverified: undefined,
+    wasCrashing: undefined,
     upgradedVolumeId: undefined,
     lacksMemory: undefined,
     hadFinished: undefined,
@@ -11162,6 +11190,9 @@ export const ReleaseService = {
     }
     if (message.wasUnverified !== undefined) {
       writer.uint32(4080).bool(message.wasUnverified);
+    }
+    if (message.wasCrashing !== undefined) {
+      writer.uint32(5040).bool(message.wasCrashing);
     }
     if (message.upgradedVolumeId !== undefined) {
       writer.uint32(650).string(message.upgradedVolumeId);
@@ -11327,6 +11358,13 @@ export const ReleaseService = {
 
           message.wasUnverified = reader.bool();
           continue;
+        case 630:
+          if (tag !== 5040) {
+            break;
+          }
+
+          message.wasCrashing = reader.bool();
+          continue;
         case 81:
           if (tag !== 650) {
             break;
@@ -11413,6 +11451,7 @@ export const ReleaseService = {
     message.isRecreated = object.isRecreated ?? undefined;
     message.wasStopped = object.wasStopped ?? undefined;
     message.wasUnverified = object.wasUnverified ?? undefined;
+    message.wasCrashing = object.wasCrashing ?? undefined;
     message.upgradedVolumeId = object.upgradedVolumeId ?? undefined;
     message.lacksMemory = object.lacksMemory ?? undefined;
     message.hadFinished = object.hadFinished ?? undefined;
@@ -14093,7 +14132,13 @@ export const TaskStatus = {
 };
 
 function createBaseSupervision(): Supervision {
-  return { condition: undefined, isServer: false, restartsUnhealthy: false, containerName: undefined };
+  return {
+    condition: undefined,
+    isServer: false,
+    restartsUnhealthy: false,
+    containerName: undefined,
+    isRepeat: undefined,
+  };
 }
 
 export const Supervision = {
@@ -14109,6 +14154,9 @@ export const Supervision = {
     }
     if (message.containerName !== undefined) {
       writer.uint32(3682).string(message.containerName);
+    }
+    if (message.isRepeat !== undefined) {
+      writer.uint32(5040).bool(message.isRepeat);
     }
     return writer;
   },
@@ -14148,6 +14196,13 @@ export const Supervision = {
 
           message.containerName = reader.string();
           continue;
+        case 630:
+          if (tag !== 5040) {
+            break;
+          }
+
+          message.isRepeat = reader.bool();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -14166,6 +14221,7 @@ export const Supervision = {
     message.isServer = object.isServer ?? false;
     message.restartsUnhealthy = object.restartsUnhealthy ?? false;
     message.containerName = object.containerName ?? undefined;
+    message.isRepeat = object.isRepeat ?? undefined;
     return message;
   },
 };

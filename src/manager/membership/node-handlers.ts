@@ -5,7 +5,7 @@
 import { readDate } from '../../shared/base/dates.ts'
 import { invalidArgument, notFound } from '../../shared/base/errors.ts'
 import type { Clock } from '../../shared/base/clock.ts'
-import { isFinished } from '../../shared/service-spec/process.ts'
+import { hasHadLastRun } from '../../shared/service-spec/process.ts'
 import type { ControlService } from '../../../proto/gen/control.ts'
 import {
   NodeRole,
@@ -137,7 +137,7 @@ function removeNode(view: WriteView, nodeId: string, nowMs: number): void {
 /** Marks a task as ORPHANED, because its node will never report on it again. */
 function orphan(view: WriteView, taskId: string, nowMs: number): void {
   const task = view.get('task', taskId)
-  if (!task || (task.status?.state ?? 0) >= TaskState.ORPHANED || isFinished(task)) return
+  if (!task || (task.status?.state ?? 0) >= TaskState.ORPHANED || hasHadLastRun(task)) return
   const before = TaskStatus.fromPartial(task.status ?? {})
   view.update('task', {
     ...task,

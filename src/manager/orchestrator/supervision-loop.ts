@@ -70,6 +70,7 @@ function isSame(stored: Supervision | undefined, desired: Supervision): boolean 
   return (
     stored?.isServer === desired.isServer &&
     stored.condition === desired.condition &&
+    stored.isRepeat === desired.isRepeat &&
     stored.containerName === desired.containerName &&
     stored.restartsUnhealthy === desired.restartsUnhealthy
   )

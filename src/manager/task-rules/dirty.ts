@@ -9,7 +9,7 @@ import {
   RestartCondition,
 } from '../../../proto/gen/objects.ts'
 import { isHeldBack } from '../../shared/service-spec/databases.ts'
-import { isFinished } from '../../shared/service-spec/process.ts'
+import { hasHadLastRun } from '../../shared/service-spec/process.ts'
 import { belongsOn } from '../placement/index.ts'
 import { hasSharedLabel } from '../volumes/index.ts'
 import { isSameEndpoint, isSameTask } from './same-spec.ts'
@@ -28,7 +28,7 @@ export function isTaskDirty(service: Service, task: Task, node: Node | undefined
   const desired = service.spec?.task
   if (hasOtherEndpoint(service, task) || needsOtherLogin(desired, task)) return true
   if (isSameTask(desired, task.spec)) return false
-  const mayStayOnNode = isFinished(task) || (node !== undefined && belongsOn(desired, node))
+  const mayStayOnNode = hasHadLastRun(task) || (node !== undefined && belongsOn(desired, node))
   return !(differsInPlacementAlone(desired, task.spec) && mayStayOnNode)
 }
 
@@ -38,7 +38,7 @@ export function isTaskDirty(service: Service, task: Task, node: Node | undefined
  */
 function staysDownByOldPolicy({ spec }: Service, task: Task): boolean {
   const condition = findChosenCondition(spec)
-  if (isFinished(task)) return condition === RestartCondition.ANY
+  if (hasHadLastRun(task)) return condition === RestartCondition.ANY
   return isDead(task) && task.supervision?.condition === RestartCondition.NONE && condition !== RestartCondition.NONE
 }
 

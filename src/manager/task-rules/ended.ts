@@ -1,12 +1,12 @@
 /** Finds the replicas that have ended, and decides what starts them again. Pure. See docs/design/replicas.md. */
 import { isDeepStrictEqual } from 'node:util'
 import { TaskState, type Service, type Task } from '../../../proto/gen/objects.ts'
-import { isFinished, isServer } from '../../shared/service-spec/process.ts'
+import { hasHadLastRun, isFinished, isServer } from '../../shared/service-spec/process.ts'
 import { toSlotKey } from '../../shared/service-spec/stops.ts'
 import { effectiveMode } from '../service-state.ts'
 import type { ReadView, WriteView } from '../store/index.ts'
 import { eligibility } from './eligibility.ts'
-import { staysFinished, withFileRules, withFurtherRuns, withoutFurtherRuns } from './exit-marks.ts'
+import { staysFinished, withFileRules, withFurtherRuns, withoutFurtherRuns, withRepeat } from './exit-marks.ts'
 import { shouldRestart } from './restart.ts'
 import { findRevivable, maybeRevive } from './revival.ts'
 import { isSameTask } from './same-spec.ts'
@@ -50,12 +50,12 @@ export function listReplicas(
 }
 
 export const isFinishedReplica = (replica: ReplicaState | undefined): boolean =>
-  replica?.hasEnded === true && isFinished(replica.task)
+  replica?.hasEnded === true && hasHadLastRun(replica.task)
 
 const areFinished = (replicas: readonly ReplicaState[]): boolean =>
   replicas.length > 0 && replicas.every(isFinishedReplica)
 
-/** Returns true if the service is no server, and all of its replicas have exited with 0. */
+/** Returns true if the service is no server, and all of its replicas have exited with 0, or failed to repeat that. */
 export const hasFinished = (view: ReadView, service: Service): boolean =>
   staysFinished(service) || areFinished(listReplicas(view, service))
 
@@ -75,13 +75,17 @@ export const hasEndedReplicas = (view: ReadView, service: Service): boolean =>
  * once, so it may not be safe to repeat.
  */
 export function needsConsentToRepeat(view: ReadView, service: Service): boolean {
-  if (service.followsFile === true) return false
-  return staysFinished(service) || listReplicas(view, service).some(isFinishedReplica)
+  return service.followsFile !== true && hasFinishedReplicas(view, service)
 }
+
+const hasFinishedReplicas = (view: ReadView, service: Service): boolean =>
+  staysFinished(service) || listReplicas(view, service).some(isFinishedReplica)
 
 /** Returns the service as it must be stored when a user starts its ended replicas. Call it before they change. */
 export function withStart(view: ReadView, service: Service): Service {
-  return withFurtherRuns(needsConsentToRepeat(view, service) ? withFileRules(view, service) : service)
+  if (!hasFinishedReplicas(view, service)) return service
+  const consented = needsConsentToRepeat(view, service) ? withFileRules(view, service) : service
+  return withRepeat(view, withFurtherRuns(consented))
 }
 
 /** Lets the replica of a task that has ended run again, in the same container if possible. */

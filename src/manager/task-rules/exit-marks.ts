@@ -1,9 +1,9 @@
 /**
- * Reads and writes the two marks of a service that concern its exits. Version 0.5.0 kept both in `Service.setup`, so
+ * Reads and writes the marks of a service that concern its exits. Version 0.5.0 kept two of them in `Service.setup`, so
  * that is still read, and written while an upgrade can be undone. Pure. See docs/design/replicas.md.
  */
 import type { Service } from '../../../proto/gen/objects.ts'
-import { EXITS_LEVEL } from '../../shared/base/feature-level.ts'
+import { EXITS_LEVEL, REPEATS_LEVEL } from '../../shared/base/feature-level.ts'
 import type { ReadView } from '../store/index.ts'
 
 /** Returns true once no upgrade can return to a version that lacks the marks. */
@@ -28,6 +28,11 @@ export const staysFinished = (service: Service): boolean =>
 /** Returns the service with `staysFinished`. */
 export function withoutFurtherRuns(view: ReadView, service: Service): Service {
   return hasExitsLevel(view) ? { ...service, staysFinished: true } : { ...service, setup: { isDone: true } }
+}
+
+/** Returns the service with `isRepeated`. */
+export function withRepeat(view: ReadView, service: Service): Service {
+  return (view.cluster()?.featureLevel ?? 0) >= REPEATS_LEVEL ? { ...service, isRepeated: true } : service
 }
 
 /** Returns the service without `staysFinished`. */

@@ -3,7 +3,7 @@
  * `maxAttempts` + 1 tasks for this.
  */
 import { RestartCondition, TaskState, type Task, ProcessPhase } from '../../../proto/gen/objects.ts'
-import { findRestartCondition, isFinished, isServer } from '../../shared/service-spec/process.ts'
+import { findRestartCondition, hasHadLastRun, isServer } from '../../shared/service-spec/process.ts'
 import {
   createdAtMs,
   endedByItself,
@@ -50,7 +50,7 @@ export function shouldRestart(task: Task, history: readonly Task[], job = false)
  */
 export function hasHadItsRun(task: Task): boolean {
   const hasBegunOnlyRun = task.supervision?.condition === RestartCondition.NONE && task.status?.process !== undefined
-  return isFinished(task) || (hasBegunOnlyRun && !isServer(task))
+  return hasHadLastRun(task) || (hasBegunOnlyRun && !isServer(task))
 }
 
 /**

@@ -16,11 +16,12 @@ import {
   type Service,
   type Task,
 } from '../../../proto/gen/objects.ts'
-import { countRevivals } from '../../shared/service-spec/process.ts'
+import { countRevivals, isFinished } from '../../shared/service-spec/process.ts'
 import { refusalOn } from '../placement/index.ts'
 import type { ReadView, WriteView } from '../store/index.ts'
 import { bindingOf, findEarlierDatabase, standingOf } from '../volumes/index.ts'
 import { isTaskDirty } from './dirty.ts'
+import { withRepeat } from './exit-marks.ts'
 import { findSupervision } from './supervision.ts'
 import { createdAtMs, isDrained, isLost, mayRun, shouldRun } from './task-life.ts'
 
@@ -32,7 +33,8 @@ export function findRevivable(slot: readonly Task[]): Task | undefined {
 }
 
 /**
- * Revives the task. The orchestrator then starts it, unless its slot is stopped, or its service stays finished.
+ * Revives the task. The orchestrator then starts it, unless its slot is stopped, or its service stays finished. If
+ * the task has finished, the caller must store its service `withRepeat`.
  * @returns false, without a change, if the replica needs a new task
  */
 export function maybeRevive(view: WriteView, task: Task): boolean {
@@ -43,7 +45,7 @@ export function maybeRevive(view: WriteView, task: Task): boolean {
     status: toRevivedStatus(task.status),
     desiredState: TaskState.READY,
     stop: StopOrder.create(),
-    supervision: findSupervision(view, service),
+    supervision: findSupervision(view, isFinished(task) ? withRepeat(view, service) : service),
     earlierDatabase: findEarlierDatabase(view, task),
     handover: undefined,
     isRevivable: undefined,

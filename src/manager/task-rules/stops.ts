@@ -1,9 +1,10 @@
 /** Decides when a stop has taken effect, and records the stops of single replicas. See docs/design/stops.md. Pure. */
 import { ServiceStop, TaskState, type LocalOrder, type Service, type Task } from '../../../proto/gen/objects.ts'
 import { BOOT_IDS_LEVEL } from '../../shared/base/feature-level.ts'
+import { isFinished } from '../../shared/service-spec/process.ts'
 import { findStopOrder, isStoppedTask, toSlotKey, staysStopped } from '../../shared/service-spec/stops.ts'
 import type { ReadView, WriteView } from '../store/index.ts'
-import { staysFinished, withFurtherRuns } from './exit-marks.ts'
+import { staysFinished, withFurtherRuns, withRepeat } from './exit-marks.ts'
 import { mayUserStart } from './grants.ts'
 import { maybeRevive } from './revival.ts'
 import { isDead, isLost, mayRun, shouldRun, stateOf } from './task-life.ts'
@@ -80,7 +81,7 @@ export function recordLocalOrder(view: WriteView, taskId: string, order: LocalOr
   // The node of a task that has ended hears of no `stack stop`, so its start may be the older command.
   const mayRevive = !order.isStop && isDead(task) && findStopOrder(service, toSlotKey(task)) === undefined
   if (mayRevive && maybeRevive(view, acknowledged)) {
-    if (staysFinished(service)) view.update('service', withFurtherRuns(service))
+    if (staysFinished(service) || isFinished(task)) view.update('service', withRepeat(view, withFurtherRuns(service)))
     return
   }
   if (!isValid(order, task, service)) {

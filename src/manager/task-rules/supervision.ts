@@ -19,9 +19,13 @@ export function findSupervision(view: ReadView, service: Service | undefined): S
   const cached = known.get(service)
   if (cached?.index === view.index) return cached.supervision
   const containerName = hasSeveralSlots(service) ? undefined : findPublicContainerName(service.spec)
+  const condition = findChosenCondition(service.spec)
+  const isServer = isServerService(view, service)
+  const isRepeat = service.isRepeated === true && condition === undefined && !isServer
   const supervision = {
-    condition: findChosenCondition(service.spec),
-    isServer: isServerService(view, service),
+    condition,
+    isServer,
+    ...(isRepeat && { isRepeat }),
     restartsUnhealthy: hasRestartPolicy(service) || isStatelessRoute(view, service),
     ...(containerName !== undefined && { containerName }),
   }

@@ -37,6 +37,12 @@ export const IMAGE_REVIEWS_LEVEL = 12
 /** Needed for the marks of services and tasks that decide what follows an exit. Version 0.5.0 has `Service.setup`. */
 export const EXITS_LEVEL = 12
 
+/** Needed to record that a finished service is repeated, so that the exit of that run is final. */
+export const REPEATS_LEVEL = 13
+
+/** From this level on, a release may continue after a failure. An earlier leader would report it as complete. */
+export const ISOLATED_FAILURES_LEVEL = 13
+
 /** Needed to tell whether a `docker stop` has outlasted a reboot, and whether Docker would have ended it then. */
 export const BOOT_IDS_LEVEL = 12
 

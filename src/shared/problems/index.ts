@@ -65,6 +65,7 @@ export { listReported } from './nodes.ts'
 export { describeExposure } from './ports.ts'
 export { formatReminder } from './reminders.ts'
 export { MAX_FAULTS, parseNodeReport } from './reports.ts'
+export { isInCrashLoop } from './services.ts'
 export { findShortage } from './space.ts'
 export { listStoppedServices } from './stops.ts'
 

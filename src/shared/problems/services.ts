@@ -153,7 +153,14 @@ function findPausedUpdate(facts: StatusFacts, { service, slots }: CheckedService
   }
 }
 
-function findCrashLoop(facts: StatusFacts, { service, slots }: CheckedService): Diagnosis | undefined {
+interface LoopFacts extends Pick<StatusFacts, 'nowMs'> {
+  readonly nodes: Pick<StatusFacts['nodes'], 'get'>
+}
+
+export const isInCrashLoop = (facts: LoopFacts, subject: CheckedService): boolean =>
+  findCrashLoop(facts, subject) !== undefined
+
+function findCrashLoop(facts: LoopFacts, { service, slots }: CheckedService): Diagnosis | undefined {
   // With a long restart delay, a command that succeeds is meant to be repeated.
   const isPeriodic = (service.spec?.task?.restart?.delayNs ?? 0) >= PERIODIC_DELAY_NS
   const isRecentEnd = (task: Task): boolean =>
@@ -179,7 +186,7 @@ function findCrashLoop(facts: StatusFacts, { service, slots }: CheckedService): 
 }
 
 /** Returns true if the slot has worked for long enough since its last crash. */
-function hasRecovered({ nodes, nowMs }: StatusFacts, current: Task, ends: readonly Task[]): boolean {
+function hasRecovered({ nodes, nowMs }: LoopFacts, current: Task, ends: readonly Task[]): boolean {
   const stableMs = Math.max(MIN_STABLE_MS, 2 * measureLongestRunMs(ends))
   // A crashed task is replaced immediately, so a much later task comes from a move.
   if (toCreatedMs(current) - Math.max(...ends.map(toChangedMs)) > stableMs) return true

@@ -41,6 +41,11 @@ export function isFinished(task: Supervised): boolean {
   return findRestartCondition(task) !== RestartCondition.ANY
 }
 
+/** Returns true if the task has finished, or was to repeat a finished run and has failed. Neither is retried. */
+export function hasHadLastRun(task: Supervised): boolean {
+  return isFinished(task) || (task.supervision?.isRepeat === true && isFinal(task.status))
+}
+
 /** Returns how often a user has started the task after its end. */
 export const countRevivals = (status: TaskStatus | undefined): number => status?.process?.revivals ?? 0
 

@@ -7,6 +7,9 @@ import type { Outcome } from './transitions.ts'
 /** With Docker's backoff, so many short runs in a row take about a minute. */
 const CRASH_LOOP_RUNS = 10
 
+/** The statuses after SIGKILL and SIGTERM. A shell passes them on if its child was killed. */
+const KILL_STATUSES: readonly number[] = [137, 143]
+
 export interface RunEnd {
   /** The status with which the task would end. */
   readonly outcome: Outcome
@@ -38,6 +41,7 @@ export function planRestart(task: Task, end: RunEnd, backoff: Backoff, nowMs: nu
   const hasSucceeded = end.outcome.state === TaskState.COMPLETE
   if (condition === RestartCondition.NONE) return { kind: 'final' }
   if (condition === RestartCondition.ON_FAILURE && hasSucceeded) return { kind: 'final' }
+  if (task.supervision?.isRepeat === true && isOwnExit(end)) return { kind: 'final' }
   if (needsAnotherNode(end)) return { kind: 'reschedule' }
   if (end.outcome.cause?.code === 'node-down') return { kind: 'restart', counts: false, backoff: NO_BACKOFF }
   if (!mayRestart(task, backoff, nowMs)) return { kind: 'final' }
@@ -69,6 +73,10 @@ export function mayRestart(task: Task, { restartsAtMs }: Backoff, nowMs: number)
 export function mayNeedFreshContainer({ followsCrashLoop }: Task, { shortRuns }: Backoff, exits: number): boolean {
   const isSameLoop = followsCrashLoop === true && shortRuns >= exits
   return shortRuns >= CRASH_LOOP_RUNS && !isSameLoop
+}
+
+function isOwnExit({ outcome: { cause } }: RunEnd): boolean {
+  return cause?.code === 'exited' && !KILL_STATUSES.includes(cause.exitCode)
 }
 
 function needsAnotherNode({ outcome: { cause }, ranMs }: RunEnd): boolean {

@@ -1,6 +1,6 @@
 /** Gives each task of a slot that is meant to run exactly one role. The rest of the decision starts from these. */
 import { TaskState, type Task } from '../../../../proto/gen/objects.ts'
-import { isFinished } from '../../../shared/service-spec/process.ts'
+import { hasHadLastRun } from '../../../shared/service-spec/process.ts'
 import { hasAnnouncedShutdown, hasStaleStatus } from '../../task-rules/shutdown.ts'
 import { canHalt } from '../../task-rules/stops.ts'
 import {
@@ -78,7 +78,7 @@ function isNeedless({ desiredState, predecessor }: Task, fit: readonly Task[], i
 function wouldRepeat(task: Task, { tasks, isDirty }: SlotInput): boolean {
   if (task.desiredState !== TaskState.READY || task.stop !== undefined) return false
   const old = tasks.find(({ id }) => id === task.predecessor?.taskId)
-  if (old === undefined || !isFinished(old) || old.runsAgain === true || isDirty(old)) return false
+  if (old === undefined || !hasHadLastRun(old) || old.runsAgain === true || isDirty(old)) return false
   return createdAtMs(task) < (old.status?.appliedAtMs ?? 0)
 }
 

@@ -166,6 +166,7 @@ export class Run {
       error: shorten(formatReleaseCause(bounded), MAX_ERROR_LENGTH),
       failedTaskId: findBlamedTaskId(cause),
       causeJson: JSON.stringify(bounded),
+      ...(findBlamedTaskId(cause) !== this.#release.failedTaskId && { lastLines: undefined }),
     })
   }
 

@@ -5,12 +5,15 @@
 import type { ReleaseService, Service } from '../../../../../proto/gen/objects.ts'
 import { nameOf } from '../../../../shared/access/index.ts'
 import { failedPrecondition } from '../../../../shared/base/errors.ts'
-import { UNVERIFIED_SERVICES_LEVEL } from '../../../../shared/base/feature-level.ts'
+import { ISOLATED_FAILURES_LEVEL, UNVERIFIED_SERVICES_LEVEL } from '../../../../shared/base/feature-level.ts'
 import type { ReadView, WriteView } from '../../../store/index.ts'
 import { isFullyStopped } from '../../../task-rules/stops.ts'
 
 export const tracksUnverified = (view: ReadView): boolean =>
   (view.cluster()?.featureLevel ?? 0) >= UNVERIFIED_SERVICES_LEVEL
+
+export const isolatesFailures = (view: ReadView): boolean =>
+  (view.cluster()?.featureLevel ?? 0) >= ISOLATED_FAILURES_LEVEL
 
 type EarlierState = Pick<ReleaseService, 'wasStopped' | 'wasUnverified'>
 

@@ -127,7 +127,8 @@ function toImageSteps({ builds }: DesiredStack, written: readonly Outcome[]): re
   const images = new Set(written.flatMap(({ entry }) => imagesIn(entry.spec.task)))
   const servicesToBuild = new Set(builds.filter(({ name }) => images.has(name)).map(({ service }) => service))
   const buildSteps = [...servicesToBuild].map((name) => newStep(StepKind.BUILD, name))
-  const needsImages = builds.length > 0 || written.some(({ entry, startsTasks }) => startsTasks || runsOnce(entry.spec))
+  const needsImages =
+    builds.length > 0 || written.some((each) => each.startsTasks || each.replacesTasks || runsOnce(each.entry.spec))
   return needsImages ? [...buildSteps, newStep(StepKind.DISTRIBUTE)] : buildSteps
 }
 
@@ -267,7 +268,7 @@ function toOutcome(draft: Draft, entry: DesiredService, current: Service | undef
   const { Effect, ...impact } = findImpact(draft, entry, current, service)
   const hasNewLogin = containerOf(current.spec)?.registryAuth !== containerOf(entry.spec)?.registryAuth
   const isSame = isSameService(current.spec, entry.spec)
-  const starts = impact.startsTasks || entry.endsStop === true || entry.startsEnded === true
+  const starts = impact.startsTasks || impact.replacesTasks || entry.endsStop === true || entry.startsEnded === true
   const needsVerification = impact.startsTasks && current.unverified !== undefined
   const onlyStarts = starts && isSame && !hasNewLogin && !impact.replacesTasks && !needsVerification
   // A finished service runs again as a job does, which is no edit of the stack.
@@ -327,9 +328,12 @@ function findImpact(draft: Draft, entry: DesiredService, current: Service, next:
   // A first route puts the tasks on the ingress network, unless a published port has already done that.
   const isInMesh = next.spec?.endpoint?.ports.some(({ mode }) => mode === PublishMode.INGRESS) === true
   const joinsIngress = hasRoutes(next, view) && current.endpoint?.routed !== true && !isInMesh
-  if (needsNewTasks || joinsIngress) return replacing('replaces its tasks')
-  if (isPaused(current) || observe(view, current).outdated > 0) return replacing('continues its unfinished update')
-  if (current.stop !== undefined) return starting('starts its stopped tasks')
+  // As in Compose, the result of a repeated run does not decide about the deployment, so its step is not watched.
+  const isRepeat = entry.hadFinished === true && isSameVersion(current.spec, next.spec)
+  if (needsNewTasks || joinsIngress) return { ...replacing('replaces its tasks'), startsTasks: !isRepeat }
+  if (!isRepeat && (isPaused(current) || observe(view, current).outdated > 0))
+    return replacing('continues its unfinished update')
+  if (current.stop !== undefined) return (isRepeat ? keeping : starting)('starts its stopped tasks')
   const mayStartServers = draft.userStart !== undefined || !isSameService(current.spec, next.spec)
   if (mayStartServers && listEndedServers(view, next).length > 0) return starting(STARTS_ENDED)
 
@@ -339,7 +343,6 @@ function findImpact(draft: Draft, entry: DesiredService, current: Service, next:
   const needsVerification = current.unverified !== undefined && !isFinished && observe(view, next).desired > 0
   if (addedReplicas !== 0) return (addedReplicas > 0 || needsVerification ? starting : keeping)('adds or removes tasks')
   if (needsVerification) return starting(VERIFIES_AGAIN)
-  // As in Compose, the result of a repeated run does not decide about the deployment, so its step is not watched.
   if (entry.startsEnded === true) return keeping(STARTS_ENDED)
   return keeping(isFinished ? STAYS_FINISHED : 'its tasks keep running')
 }

@@ -1,17 +1,20 @@
 /** Plans which services a release starts or restarts although their specs may be unchanged. */
 import type { ReleaseService, Service } from '../../../../../proto/gen/objects.ts'
+import { isInCrashLoop } from '../../../../shared/problems/index.ts'
 import { toRepeatConsent } from '../../../../shared/releases/repeats.ts'
-import { hasEndedReplicas, hasFinished, needsConsentToRepeat } from '../../../task-rules/ended.ts'
+import { hasEndedReplicas, hasFinished, listEndedServers, needsConsentToRepeat } from '../../../task-rules/ended.ts'
 import { hasExitsLevel } from '../../../task-rules/exit-marks.ts'
+import { hasCrashed } from '../../../task-rules/task-life.ts'
 import { hasDisplacedSeeds } from '../model/commands.ts'
+import { observe } from '../model/observe.ts'
 import { findService } from '../model/records.ts'
 import { runsOnce } from '../model/specs.ts'
-import { readEarlierState } from '../model/unverified.ts'
+import { isolatesFailures, readEarlierState } from '../model/unverified.ts'
 import type { Draft } from './draft.ts'
 
 /**
- * Sets `endsStop`, `startsEnded`, `wasStopped`, `wasUnverified`, `isRecreated` and `followsRestart`. In a rollback, the
- * entry still has the values of the earlier release.
+ * Sets `endsStop`, `startsEnded`, `wasStopped`, `wasUnverified`, `wasCrashing`, `isRecreated` and `followsRestart`. In
+ * a rollback, the entry still has the values of the earlier release.
  * @param replaced the services whose tasks the release replaces. It must be complete for this service's dependencies
  */
 export function planStart<Entry extends ReleaseService>(
@@ -41,9 +44,17 @@ export function planStart<Entry extends ReleaseService>(
     endsStop: endsStop || undefined,
     startsEnded: (current && mayStartEnded(draft, entry.name, current)) || undefined,
     ...readEarlierState(view, current),
+    wasCrashing: (keepsRunning && isolatesFailures(view) && isCrashing(draft, current)) || undefined,
     isRecreated: isRecreated || undefined,
     followsRestart: followsRestart || undefined,
   }
+}
+
+/** Returns true if `essaim status` reports a crash loop, or if the restart policy has given a server up. */
+function isCrashing({ writer: { view, nowMs } }: Draft, service: Service): boolean {
+  const facts = { nowMs, nodes: { get: (id: string) => view.get('node', id) } }
+  const { slots } = observe(view, service)
+  return isInCrashLoop(facts, { service, slots, isJob: false }) || listEndedServers(view, service).some(hasCrashed)
 }
 
 function mayStartEnded({ writer: { view }, userStart }: Draft, name: string, service: Service): boolean {

@@ -4,12 +4,13 @@
  */
 import { StepKind, StepState } from '../../../../../proto/gen/objects.ts'
 import type { ReleaseStep } from '../../../../../proto/gen/objects.ts'
-import { isCancellation, type ReleaseCause } from '../../../../shared/causes/releases.ts'
+import { findReleaseCause, isCancellation, type ReleaseCause } from '../../../../shared/causes/releases.ts'
 import { copy } from './copies.ts'
 import { advanceExchange, advanceStaging, advanceStart, advanceStop } from './data-steps.ts'
 import { finish, rollBack } from './ending.ts'
 import { followBuild, followDistribution } from './image-steps.ts'
 import { findInterference } from './interference.ts'
+import { maybeIsolate } from './isolation.ts'
 import { findLiveTask } from '../model/observe.ts'
 import { awaitsNodes } from '../verifying/outages.ts'
 import { advancePoints } from './point-steps.ts'
@@ -43,14 +44,31 @@ export function advance(run: Run): void {
 
   const verdict = result.kind === 'failed' ? result : undefined
   const mayBeOutage = awaitsNodes(run, verdict !== undefined && blamesTasksOrRoutes(run, verdict))
-  if (verdict !== undefined && !mayBeOutage && !awaitsMigration(run, verdict)) {
-    rollBack(run, verdict)
-    return
+  if (verdict !== undefined && !mayBeOutage) {
+    if (interference === undefined && maybeIsolate(run, verdict)) return
+    if (!awaitsMigration(run, verdict)) {
+      rollBack(run, verdict)
+      return
+    }
   }
 
   const timeout = findTimeout(run)
   if (timeout !== undefined) rollBack(run, { cause: timeout, service: '' })
-  else if (verdict === undefined && run.release.steps.every(hasEnded)) finish(run)
+  else if (verdict === undefined) maybeEnd(run)
+}
+
+function maybeEnd(run: Run): void {
+  const open = run.release.steps.filter((step) => !hasEnded(step))
+  const isolated = findReleaseCause(run.release)
+  if (isolated === undefined) {
+    if (open.length === 0) finish(run)
+    return
+  }
+  // The restore points of a migration that is held back would never be taken.
+  if (open.some(({ kind }) => kind !== StepKind.POINT)) return
+  for (const step of open) run.end(step, StepState.SKIPPED)
+  run.change({ skipsRollback: true })
+  rollBack(run, { cause: isolated, service: '' })
 }
 
 /**

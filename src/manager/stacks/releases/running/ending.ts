@@ -41,6 +41,7 @@ import { compareFiles, listProofs } from '../verifying/unchanged-files.ts'
 import { restoreService, stopJob } from '../model/writes.ts'
 import { findReducedSpec, giveBack, hasFreedPorts, markOneVerified, settleOne, stays } from './staying.ts'
 import { holdOneBack, noteSkippedRollback, noteStayingServices } from './staying.ts'
+import { noteFailedSetup, noteReplacedCause } from './isolation.ts'
 import { endCopies } from './copies.ts'
 import { convertUnchangedService } from './unchanged-services.ts'
 import { discardFailedPulls } from '../model/tags.ts'
@@ -66,6 +67,8 @@ export function rollBack(run: Run, verdict: ReleaseVerdict): void {
   for (const job of steps.filter(hasChanged).filter(isUndoneJob)) noteJob(run, job)
   noteFailedMigration(run, verdict)
   noteSkippableCheck(run, cause)
+  noteFailedSetup(run, cause)
+  noteReplacedCause(run, cause)
   endImages(run.view, id, 'the release has ended')
   const failedSteps = listFailedSteps(steps, verdict)
   const toEnded = (step: ReleaseStep): ReleaseStep => {
@@ -385,6 +388,7 @@ export function finish(run: Run): void {
   }
   const hasFailed = release.state === ReleaseState.REVERTING
   if (!hasFailed && (convertUnchangedService(run) || markOneVerified(run) || holdOneBack(run))) return
+  if (hasFailed && markOneVerified(run)) return
   // Cleaning up the copies needs its own transaction.
   if (hasFailed && endCopies(run)) return
   if (hasFailed) noteDataRollback(run)

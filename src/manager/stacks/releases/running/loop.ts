@@ -328,7 +328,8 @@ export class ReleaseLoop extends RoundLoop {
       .join('\n')
     await store.update((view) => {
       const release = view.get('release', id)
-      if (release !== undefined) view.update('release', { ...release, lastLines })
+      // A later failure may have replaced the cause.
+      if (release?.failedTaskId === failedTaskId) view.update('release', { ...release, lastLines })
     }, signal)
   }
 }

@@ -1,7 +1,9 @@
 /** Decides when a step of a release may start: its phase must have come, and its dependencies must be ready. */
 import { DependencyCondition, StepKind, StepState } from '../../../../../proto/gen/objects.ts'
-import type { ReleaseDependency, ReleaseStep, Service } from '../../../../../proto/gen/objects.ts'
+import type { ReleaseDependency, ReleaseStep, Service, Task } from '../../../../../proto/gen/objects.ts'
 import { type ReleaseCause, formatPublicCause } from '../../../../shared/causes/releases.ts'
+import { findTaskCause } from '../../../../shared/causes/tasks.ts'
+import { listRuns } from '../../../../shared/service-spec/process.ts'
 import { parsePolicies } from '../../../automation/policy.ts'
 import { listServices } from '../../../stack-index.ts'
 import { CRASHES_AT_FIRST_START } from '../verifying/verify.ts'
@@ -14,7 +16,7 @@ import { type StepResult, CONTINUE, failed } from '../step-result.ts'
 
 type Readiness =
   | { readonly kind: 'ready' | 'waiting' }
-  /** Without `reason`, the dependency is gone, or its own step has failed. */
+  /** Without `reason`, the dependency is gone, or its own step has failed or is held back. */
   | { readonly kind: 'failed'; readonly reason?: ReleaseCause }
 
 const READY: Readiness = { kind: 'ready' }
@@ -71,13 +73,18 @@ function sleepsWithStack({ spec, scaling, stop }: Service): boolean {
 function checkDependency(run: Run, { service: name, condition }: ReleaseDependency): Readiness {
   const step = run.changeOf(name)
   if (step?.state === StepState.PENDING) return WAITING
+  // A migration that is held back also holds back the new code that would follow it.
+  if (step?.state === StepState.SKIPPED) return { kind: 'failed' }
   const isChanging = step?.state === StepState.RUNNING
   if (condition === DependencyCondition.AFTER) return isChanging ? WAITING : READY
 
   const service = run.serviceOf(name)
-  if (service === undefined || step?.state === StepState.FAILED) return { kind: 'failed' }
-  if (isScheduled(service)) return READY
+  if (service === undefined) return { kind: 'failed' }
   const census = observe(run.view, service)
+  const isUnwatchedUpdate = step?.kind === StepKind.UPDATE && !step.watched
+  if (condition === DependencyCondition.STARTED && isUnwatchedUpdate && hasStartedAndExited(census)) return READY
+  if (step?.state === StepState.FAILED) return { kind: 'failed' }
+  if (isScheduled(service)) return READY
   if (countFulfilling(census, condition) >= census.desired) return READY
   // If the dependency fails, its own step reports that.
   if (isChanging) return WAITING
@@ -85,6 +92,12 @@ function checkDependency(run: Run, { service: name, condition }: ReleaseDependen
   const sinceMs = run.release.meta?.createdAtMs ?? 0
   const reason = findFailure(run, census, { sinceMs, crashes: CRASHES_AT_FIRST_START })
   return reason === undefined ? WAITING : { kind: 'failed', reason }
+}
+
+/** As in Compose, a container has started even if it has crashed since. */
+function hasStartedAndExited({ slots }: TaskCensus): boolean {
+  const hasExited = (run: Task): boolean => run.runsAgain !== true && findTaskCause(run.status)?.code === 'exited'
+  return slots.length > 0 && slots.every((slot) => listRuns(slot.slice(0, 1)).some(hasExited))
 }
 
 /** Returns the number of slots that fulfil the condition. A job has no health, so it only has to start. */

@@ -22,9 +22,10 @@ import { verifyPages } from '../verifying/pages.ts'
 import { notePause } from './pauses.ts'
 import { awaitPoints } from './point-steps.ts'
 import { startWhenReady, phaseOf } from './readiness.ts'
-import { hasEnded } from '../model/records.ts'
+import { hasEnded, isSameVersion } from '../model/records.ts'
 import { findStepWithoutTasks } from '../verifying/route-reports.ts'
 import { listEndedServers, listEndedTasks, runAgain, withStart } from '../../../task-rules/ended.ts'
+import { withRepeat } from '../../../task-rules/exit-marks.ts'
 import { isSameTask } from '../../../task-rules/same-spec.ts'
 import type { Run } from '../run.ts'
 import { type StepResult, CONTINUE, failed, WROTE } from '../step-result.ts'
@@ -160,6 +161,13 @@ function startEnded(run: Run, step: ReleaseStep, service: Service): void {
   for (const task of ended.slice(0, MAX_STARTED_TASKS)) runAgain(view, task)
 }
 
+/** The next run of a finished service is a repeat, whatever its version. A worker's new version has never finished. */
+function recordRepeat(run: Run, step: ReleaseStep, { id }: Service): void {
+  const { hadFinished, spec, before } = run.entryOf(step.name)
+  if (hadFinished === true) amend(run.view, id, (written) => withRepeat(run.view, written))
+  else if (!isSameVersion(spec, before)) amend(run.view, id, () => ({ isRepeated: undefined }))
+}
+
 /** Creates or updates the service of a step. */
 function write(run: Run, step: ReleaseStep): StepResult {
   const entry = run.entryOf(step.name)
@@ -187,6 +195,7 @@ function write(run: Run, step: ReleaseStep): StepResult {
     commitUpgrade(run, step)
     if (step.watched) awaitPorts(run.view, service)
     if (run.release.origin === ReleaseOrigin.ROLLBACK) keepFinished(run.view, service.id, entry)
+    recordRepeat(run, step, service)
     startEnded(run, step, service)
     if (run.isMigration(step)) awaitNode(run.view, service)
     holdUntilStart(run, step.name)

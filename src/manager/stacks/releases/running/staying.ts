@@ -2,7 +2,7 @@
  * Handles the services that stay as they are when a release does not complete. See
  * docs/design/releases.md#after-a-failure.
  */
-import { ReleaseOrigin, StepKind, StepState } from '../../../../../proto/gen/objects.ts'
+import { ReleaseOrigin, ReleaseState, StepKind, StepState } from '../../../../../proto/gen/objects.ts'
 import type { ReleaseService, ReleaseStep, Service, ServiceSpec } from '../../../../../proto/gen/objects.ts'
 import { findReleaseCause } from '../../../../shared/causes/releases.ts'
 import { findServiceDatabase } from '../../../../shared/service-spec/databases.ts'
@@ -69,8 +69,11 @@ export function noteStayingServices(run: Run, steps: readonly ReleaseStep[]): vo
 /** Tells the user of a release that skips its rollback what state the stack is in. */
 export function noteSkippedRollback(run: Run): void {
   const { steps } = run.release
+  const unverified = steps.filter((step) => isWrite(step) && hasChanged(step) && !hasPassed(run, step.name))
+  const names = unverified.map(({ name }) => name).join(', ')
+  const again = steps.some(({ name }) => hasPassed(run, name)) ? names : 'all services'
   if (steps.some(hasChanged))
-    run.note('nothing was removed or rolled back; the next deployment verifies all services again')
+    run.note(`nothing was removed or rolled back${again && `; the next deployment verifies ${again} again`}`)
   const unreached = steps.filter((step) => step.kind === StepKind.UPDATE && !hasChanged(step)).map(({ name }) => name)
   const unstarted = unreached.filter(
     (name) => run.serviceOf(name) === undefined || run.entryOf(name).wasStopped === true,
@@ -94,6 +97,7 @@ export function settleOne(run: Run): boolean {
     if ((isCancelled || step.state === StepState.FAILED) && stopJob(view, service)) return true
     // Only the services of a replaced release lack the mark, because they had a working version when they were written.
     if (release.skipsRollback !== true || service.unverified !== undefined || service.jobStatus !== undefined) continue
+    if (hasPassed(run, step.name)) continue
     markUnverified(view, service.id, { wasInterrupted: true })
     return true
   }
@@ -129,12 +133,25 @@ function isLeftBehind(run: Run, { name, spec, wasStopped }: ReleaseService, serv
   return service.stop?.isDown === true && written.some((other) => !isSameVersion(other.spec, other.before))
 }
 
-/** Removes the mark of one service. Returns false if none is left. Call it when the release has succeeded. */
+/**
+ * Returns true if a release that leaves its services has verified this one, although others have failed. If steps were
+ * held back, the stack has not run as a whole, so nothing counts as verified.
+ */
+function hasPassed(run: Run, name: string): boolean {
+  const { steps, skipsRollback } = run.release
+  const hasWatched = steps.some(({ kind, state }) => kind === StepKind.WATCH && state === StepState.DONE)
+  const hasWrittenAll = steps.filter(isWrite).every(hasChanged)
+  return skipsRollback === true && hasWatched && hasWrittenAll && run.changeOf(name)?.state === StepState.DONE
+}
+
+/** Removes the mark of one service that the release has verified. Returns false if none is left. */
 export function markOneVerified(run: Run): boolean {
   // The first `up` after `compose run` is still the first release of the application.
   if (isPreparatory(run.release)) return false
-  const isChecked = ({ name, isLeftover }: ReleaseService): boolean =>
-    !isLeftover && (run.release.origin !== ReleaseOrigin.VARIABLES || run.changeOf(name) !== undefined)
+  const isChecked = ({ name, isLeftover }: ReleaseService): boolean => {
+    if (run.release.state === ReleaseState.REVERTING) return hasPassed(run, name)
+    return !isLeftover && (run.release.origin !== ReleaseOrigin.VARIABLES || run.changeOf(name) !== undefined)
+  }
   const services = run.content.services.filter(isChecked).flatMap(({ name }) => run.serviceOf(name) ?? [])
   const service = services.find(({ unverified }) => unverified !== undefined)
   if (service !== undefined) amend(run.view, service.id, () => ({ unverified: undefined }))

@@ -1,5 +1,11 @@
 /** Reads what the proxies report about the routes of a release's stack. */
-import { StepKind, type ReleaseStep, type Service, type ServiceSpec } from '../../../../../proto/gen/objects.ts'
+import {
+  StepKind,
+  StepState,
+  type ReleaseStep,
+  type Service,
+  type ServiceSpec,
+} from '../../../../../proto/gen/objects.ts'
 import { RequestWaits } from '../../../../../proto/gen/usage.ts'
 import { nameOf } from '../../../../shared/access/index.ts'
 import { hasRoutes } from '../../../http-services.ts'
@@ -34,7 +40,13 @@ export function memoryIn(memories: Map<string, TrafficMemory>, name: string): Tr
 export function listRouted(run: Run): readonly Service[] {
   if (run.view.cluster()?.http?.enabled !== true || run.release.skipsTrafficCheck === true) return []
   const isNew = (name: string): boolean => run.changeOf(name) !== undefined && run.creates(name)
+  // The errors of a service that has not come up are no fault of the others.
+  const staysDown = (name: string): boolean => {
+    const state = run.changeOf(name)?.state
+    return run.release.skipsRollback === true && (state === StepState.FAILED || state === StepState.SKIPPED)
+  }
   return run.content.services
+    .filter(({ name }) => !staysDown(name))
     .flatMap(({ name }) => run.serviceOf(name) ?? [])
     .filter((service) => hasRoutes(service, run.view) && (!isNew(nameOf(service)) || takesOverRoute(run, service)))
 }

@@ -121,6 +121,7 @@ function migratedAtMs(run: Run, job: ReleaseStep, client: ReleaseStep): number {
   const neededByJob = sortByNeeds([job.name], (name) => run.changeOf(name)?.needs ?? [])
   if (neededByJob.includes(client.name)) return 0
   if (!hasEnded(job)) return Infinity
+  if (job.startedAtMs === 0) return 0
   const tasks = [...run.view.tasks({ serviceId: job.serviceId })]
   return Math.max(0, ...tasks.map(changedAtMs))
 }

@@ -51,6 +51,17 @@ for (const [name, old, fresh, expected] of CASES)
     assert.equal(scene.imageOf('shop_app'), State === 'failed' ? 'app:1' : 'app:2')
   })
 
+test('a broken page rolls back, although the last step belongs to a side service that crashes', async () => {
+  const scene = await start((image) => ({ status: image === 'app:2' ? 500 : 200 }))
+  const withExporter = (image: string) => ({
+    services: { ...toStack({ image }).services, exporter: { exits: 1, directory: '/srv/exporter' } },
+  })
+  await scene.deploy(withExporter('app:1'))
+  const { Cause, Notes } = await scene.deploy(withExporter('app:2'))
+  assert.deepEqual([Cause?.Code, scene.imageOf('shop_app')], ['page-failed', 'app:1'])
+  assert.match(Notes.join(), /a task of shop_exporter has failed/)
+})
+
 test('a backend that starts slowly passes', async () => {
   const scene = await start((image, earlier) => ({ status: image === 'app:2' && earlier < 3 ? 502 : 200 }))
   assert.equal((await scene.deploy(toStack({ image: 'app:2' }))).State, 'complete')

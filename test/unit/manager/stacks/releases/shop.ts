@@ -26,6 +26,18 @@ export const stepsOf = ({ Steps }: Release): readonly string[] =>
   Steps.map(({ Kind, DataAction, Name, State }) => `${DataAction ?? Kind} ${Name} ${State}`)
 export const startsOf = (scene: ReleaseScene, image: string) => scene.starts.filter((start) => start.image === image)
 
+/** Makes each run of a service exit with 1, until the returned function is called. */
+export function keepCrashing(scene: ReleaseScene, name: string): () => void {
+  let isCrashing = true
+  const crash = (): void => {
+    if (!isCrashing) return
+    for (const { worker, taskId } of scene.running(name)) worker.containers.exit(taskId, { exitCode: 1, error: '' })
+    scene.cluster.clock.after(500, crash)
+  }
+  crash()
+  return () => (isCrashing = false)
+}
+
 /** Returns the request of `compose run` for a service and these dependencies. */
 export function toRunRequest(stack: StackSketch, service: string, ...dependencies: readonly string[]): ReleaseRequest {
   const request = toRequest(stack)

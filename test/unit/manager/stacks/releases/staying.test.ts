@@ -3,23 +3,11 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { listReverted } from '../../../../../src/shared/api-types/release-texts.ts'
 import { ReleaseScene, toRollback, type StackSketch } from '../../../../sim/release-scene.ts'
-import { OLD, shop, stepsOf, withShop } from './shop.ts'
+import { keepCrashing, OLD, shop, stepsOf, withShop } from './shop.ts'
 
 const DATABASE = { image: 'postgres:16', directory: '/srv/db' }
 const countStarts = (scene: ReleaseScene, name: string): number =>
   scene.starts.filter(({ service }) => service === name).length
-
-/** Makes each run of a service exit with 1, until the returned function is called. */
-function keepCrashing(scene: ReleaseScene, name: string): () => void {
-  let isCrashing = true
-  const crash = (): void => {
-    if (!isCrashing) return
-    for (const { worker, taskId } of scene.running(name)) worker.containers.exit(taskId, { exitCode: 1, error: '' })
-    scene.cluster.clock.after(500, crash)
-  }
-  crash()
-  return () => (isCrashing = false)
-}
 
 test('a failed first release leaves its containers, and the same files are verified again until they work', async () => {
   const scene = await ReleaseScene.start()

@@ -1,0 +1,205 @@
+/** One service that crashes does not decide the fate of the others. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { ControlService } from '../../../../../proto/gen/control.ts'
+import { FailureAction, Maintenance } from '../../../../../proto/gen/objects.ts'
+import { StackActionRequest } from '../../../../../proto/gen/stops.ts'
+import type { Release } from '../../../../../src/shared/api-types/releases.ts'
+import { ReleaseScene, type ServiceSketch, type StackSketch } from '../../../../sim/release-scene.ts'
+import { keepCrashing, stepsOf } from './shop.ts'
+
+const CRASHES: ServiceSketch = { exits: 1, runsMs: 100 }
+
+function site(changes: Readonly<Record<string, ServiceSketch>> = {}): StackSketch {
+  const services: Record<string, ServiceSketch> = {
+    exporter: {},
+    search: {},
+    web: { port: 80, needs: { search: 'HEALTHY' } },
+  }
+  for (const [name, fields] of Object.entries(changes)) services[name] = { ...services[name], ...fields }
+  return { services, prune: true }
+}
+
+const isRunning = (scene: ReleaseScene, name: string): boolean => scene.running(`shop_${name}`).length > 0
+const isUnverified = (scene: ReleaseScene, name: string): boolean =>
+  scene.service(`shop_${name}`)?.unverified !== undefined
+const hasRolledBack = ({ Steps }: Release): boolean => Steps.some(({ Kind }) => Kind === 'revert')
+
+/** Lets `search` pass its health check only after the exporter has used up its attempts. */
+function delaySearch(scene: ReleaseScene): void {
+  scene.cluster.clock.after(90_000, () => {
+    for (const { worker, taskId } of scene.running('shop_search')) worker.containers.setHealth(taskId, 'healthy')
+  })
+}
+
+const SLOW_SEARCH = { search: { hasCheck: true } }
+
+async function down(scene: ReleaseScene): Promise<void> {
+  await scene.ask(ControlService.stopStack, StackActionRequest.create({ stack: 'shop', isDown: true }))
+  await scene.run(5_000)
+}
+
+test('a crashing side service fails a first release, but the site starts', async () => {
+  const scene = await ReleaseScene.start()
+  delaySearch(scene)
+  const release = await scene.deploy(site({ ...SLOW_SEARCH, exporter: CRASHES }))
+  assert.deepEqual([release.State, release.LastLines?.at(-1)], ['failed', 'exits with 1'])
+  assert.match(release.Error ?? '', /^a task of shop_exporter has failed/)
+  assert.ok(isRunning(scene, 'web'))
+  assert.match(release.Notes.join(), /the next deployment verifies shop_exporter again/)
+})
+
+test('after down, a crashing side service does not keep the site down', async () => {
+  const scene = await ReleaseScene.start()
+  delaySearch(scene)
+  await scene.deploy(site(SLOW_SEARCH))
+  keepCrashing(scene, 'shop_exporter')
+  await down(scene)
+  delaySearch(scene)
+  const release = await scene.deploy(await scene.accept(site(SLOW_SEARCH), 'start-stopped'))
+  assert.deepEqual([release.State, isRunning(scene, 'web')], ['failed', true])
+})
+
+test('a crashing service holds back the steps that need it, and those that need them', async () => {
+  const scene = await ReleaseScene.start()
+  const release = await scene.deploy(
+    site({
+      search: { ...CRASHES, hasCheck: true },
+      proxy: { needs: { web: 'STARTED' } },
+      report: { replicas: 'job', exits: 1 },
+    }),
+  )
+  assert.deepEqual(
+    stepsOf(release)
+      .filter((step) => !step.endsWith('done'))
+      .sort(),
+    ['job shop_report failed', 'update shop_proxy skipped', 'update shop_search failed', 'update shop_web skipped'],
+  )
+  assert.match(`${release.Error} ${release.Notes.join()}`, /shop_report has failed.*shop_search has failed/)
+  assert.match(release.Notes.join(), /have not been started: shop_web, shop_proxy/)
+  assert.ok(isUnverified(scene, 'exporter'))
+})
+
+test('a service that waits only for the start of a crashing one starts, as in Compose', async () => {
+  const scene = await ReleaseScene.start()
+  delaySearch(scene)
+  const web = { needs: { search: 'HEALTHY', exporter: 'STARTED' } } as const
+  await scene.deploy(
+    site({ ...SLOW_SEARCH, web, exporter: { ...CRASHES, lacksPolicy: true, keys: { neverRestarts: true } } }),
+  )
+  assert.ok(isRunning(scene, 'web'))
+})
+
+test('after down, new code does not start without its migration, which a crashing service holds back', async () => {
+  const scene = await ReleaseScene.start()
+  const stack = (image: string, search: ServiceSketch) =>
+    site({
+      search,
+      migrate: { image, replicas: 'job', needs: { search: 'HEALTHY' } },
+      web: { image, needs: { migrate: 'COMPLETED' } },
+      worker: { image },
+    })
+  await scene.deploy(stack('app:1', {}))
+  await down(scene)
+  const release = await scene.deploy(
+    await scene.accept(stack('app:2', { ...CRASHES, hasCheck: true }), 'start-stopped'),
+  )
+  assert.equal(release.Cause?.Code, 'task-failed')
+  assert.deepEqual(
+    scene.starts.filter(({ image }) => image === 'app:2'),
+    [],
+  )
+  assert.deepEqual([isRunning(scene, 'worker'), isRunning(scene, 'exporter')], [false, true])
+})
+
+for (const [what, changes] of [
+  ['failure_action: pause', { exporter: { ...CRASHES, update: { failureAction: FailureAction.PAUSE } } }],
+  ['a failed migration', { migrate: { replicas: 'job', exits: 1 }, exporter: { needs: { migrate: 'COMPLETED' } } }],
+] as const)
+  test(`${what} stops all steps of a first release`, async () => {
+    const scene = await ReleaseScene.start()
+    delaySearch(scene)
+    const release = await scene.deploy(site({ ...SLOW_SEARCH, ...changes }))
+    assert.ok(stepsOf(release).includes('update shop_web skipped'))
+  })
+
+test('a cancellation stops the remaining steps, and the earlier failure stays in the notes', async () => {
+  const scene = await ReleaseScene.start()
+  const begun = await scene.begin(site({ ...SLOW_SEARCH, exporter: CRASHES }))
+  await scene.run(60_000)
+  assert.ok(stepsOf(await scene.get(begun)).includes('update shop_exporter failed'))
+  const { State, Notes } = await scene.end(await scene.cancel(begun))
+  assert.deepEqual([State, scene.service('shop_web')], ['cancelled', undefined])
+  assert.match(Notes.join(), /a task of shop_exporter has failed/)
+})
+
+test('an unverified service that a release does not change fails it, but rolls nothing back', async () => {
+  const scene = await ReleaseScene.start()
+  const repair = keepCrashing(scene, 'shop_exporter')
+  await scene.deploy(site({ old: {} }))
+  assert.deepEqual([isUnverified(scene, 'web'), isUnverified(scene, 'exporter')], [false, true])
+
+  const stack = site({ web: { image: 'app:2' }, cache: {} })
+  const release = await scene.deploy(stack)
+  assert.match(release.Error ?? '', /^a task of shop_exporter has failed/)
+  assert.deepEqual([release.State, hasRolledBack(release), scene.imageOf('shop_web')], ['failed', false, 'app:2'])
+  assert.deepEqual(
+    ['web', 'cache', 'exporter'].map((name) => isUnverified(scene, name)),
+    [false, false, true],
+  )
+  assert.ok(isRunning(scene, 'old'))
+
+  // The site still has its rollback.
+  await scene.deploy(site({ web: { image: 'app:3', ...CRASHES }, cache: {} }))
+  assert.deepEqual(
+    scene.running('shop_web').map(({ image }) => image),
+    ['app:2'],
+  )
+
+  repair()
+  assert.equal((await scene.deploy(stack)).State, 'complete')
+  assert.deepEqual([isUnverified(scene, 'exporter'), isRunning(scene, 'old')], [false, false])
+})
+
+test('a failed repair of an unverified service rolls the other changes back', async () => {
+  const scene = await ReleaseScene.start()
+  await scene.deploy(site({ exporter: CRASHES }))
+  await scene.deploy(site({ exporter: { ...CRASHES, image: 'app:2' }, web: { image: 'app:2' } }))
+  assert.equal(scene.imageOf('shop_web'), 'app:1')
+})
+
+const FOLLOWER: ServiceSketch = { needs: { search: 'STARTED' }, followsRestarts: true }
+
+for (const [what, exporter, state] of [
+  ['has no step', {}, 'complete'],
+  ['follows a restart', FOLLOWER, 'failed'],
+  ['has used up its attempts', { restart: { maxAttempts: 2 }, port: 9100 }, 'failed'],
+] as const)
+  test(`a service that was already crashing and ${what} is no reason for a rollback`, async () => {
+    const scene = await ReleaseScene.start()
+    await scene.deploy(site({ exporter }))
+    keepCrashing(scene, 'shop_exporter')
+    await scene.run(60_000)
+    const release = await scene.deploy(site({ exporter, search: { image: 'app:2' } }))
+    assert.deepEqual([release.State, scene.imageOf('shop_search')], [state, 'app:2'])
+  })
+
+test('a service that crashes only since the release has restarted it is a reason for a rollback', async () => {
+  const scene = await ReleaseScene.start()
+  await scene.deploy(site({ exporter: FOLLOWER }))
+  const begun = await scene.begin(site({ exporter: FOLLOWER, search: { image: 'app:2' } }))
+  const repair = keepCrashing(scene, 'shop_exporter')
+  scene.cluster.clock.after(30_000, repair)
+  await scene.end(begun)
+  assert.equal(scene.imageOf('shop_search'), 'app:1')
+})
+
+test('while an upgrade can be undone, a release ends at its first failure, as version 0.6.0 expects', async () => {
+  const scene = await ReleaseScene.start()
+  const maintenance = Maintenance.fromPartial({ upgrade: {}, state: 'trial' })
+  await scene.write((view) => view.update('cluster', { ...view.cluster()!, featureLevel: 12, maintenance }))
+  delaySearch(scene)
+  assert.ok(
+    stepsOf(await scene.deploy(site({ ...SLOW_SEARCH, exporter: CRASHES }))).includes('update shop_web skipped'),
+  )
+})
