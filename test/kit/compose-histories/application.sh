@@ -5,6 +5,10 @@ case $1 in
     sleep "$START_SECONDS"
     exec wget -q -O /dev/null "$RUN_URL"
     ;;
+  seed)
+    # The response is the number of this run. A second one finds that its user exists.
+    test "$(wget -q -O - "$RUN_URL")" = 1
+    ;;
   check)
     # While one of these files exists, each check fails. The second outlasts a restart.
     if [ -e /dev/shm/sick ] || [ -e /srv/layer/sick ]; then

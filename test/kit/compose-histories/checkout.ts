@@ -194,12 +194,12 @@ export class Checkout {
 
   #toBrokenService(): object {
     const image = toImage(this.#project, BROKEN_SERVICE)
-    const servers = this.#project.servers.map(({ name }) => name)
-    return { image, command: ['sh', '-c', 'exit 1'], restart: 'no', depends_on: servers }
+    return { image, command: ['sh', '-c', 'exit 1'], restart: this.#project.brokenRestart }
   }
 
   #toOneShot(name: OneShot): object {
     const environment = { RUN_URL: toRunUrl(this.toRunKey(name)), START_SECONDS: name === 'import' ? '15' : '0' }
-    return { image: toImage(this.#project, name), command: '/application report-run', environment }
+    const command = name === 'seed' ? '/application seed' : '/application report-run'
+    return { image: toImage(this.#project, name), command, environment }
   }
 }

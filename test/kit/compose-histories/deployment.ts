@@ -63,9 +63,8 @@ export class Deployment {
           step,
         )
       case 'redeployment':
-        await this.#side.remove(project, directory)
-        this.#addresses.clear()
-        return this.#deploy()
+        await (step.after === 'down' ? this.#side.down(directory) : this.#remove())
+        return this.#deploy(directory, step)
       case 'crash':
         // The delay lets the response leave first.
         await this.#run(step.server, '(sleep 0.2; kill -9 $(cat /dev/shm/server)) >/dev/null 2>&1 &')
@@ -112,6 +111,13 @@ export class Deployment {
     const earlier = killedAt === undefined ? [] : await this.#side.killUp(this.#project, directory, killedAt)
     const questions = await this.#side.deploy(this.#project, directory, fails)
     this.#questions = [...new Set([...earlier, ...questions])]
+  }
+
+  /** A removed stack forgets that its seed has finished, and would retry it as any new service that crashes. */
+  async #remove(): Promise<void> {
+    await this.#side.remove(this.#project, this.#checkout.directory)
+    this.#addresses.clear()
+    this.#internet.emptyDatabase(this.#checkout.toRunKey('seed'))
   }
 
   async #stopAndStart(step: StopStep): Promise<void> {

@@ -104,7 +104,7 @@ export const INTENDED: Readonly<Record<string, (situation: Situation) => boolean
     isOnlyInEssaim(situation) &&
     isStoredIn(situation, 'missing directory', 'nested directory', 'home directory', 'host directory'),
   'A stopped project is deployed': ({ fact, step, essaim = '' }) =>
-    fact === 'questions' && step.kind === 'stop' && essaim.includes('would start'),
+    fact === 'questions' && ['stop', 'redeployment'].includes(step.kind) && essaim.includes('would start'),
   'A migration has already run': ({ service, fact, step, compose, essaim, hasReplacedTasks }) =>
     service === 'migration' &&
     fact === 'runs' &&

@@ -48,9 +48,9 @@ export const hasData = ({ storage }: Server): boolean =>
 
 /**
  * A service that exits with status 0. The first server waits for a `migration`. Nothing waits for the others, and
- * `import` outlasts its release.
+ * `import` outlasts its release. `seed` succeeds only once, and then exits with 1.
  */
-export type OneShot = 'migration' | 'setup' | 'import'
+export type OneShot = 'migration' | 'setup' | 'import' | 'seed'
 
 export interface Project {
   readonly name: string
@@ -60,6 +60,8 @@ export interface Project {
   /** The first server waits until this one is healthy. */
   readonly dependency: string | undefined
   readonly oneShots: readonly OneShot[]
+  /** The restart policy of `BROKEN_SERVICE`, while the project has it. */
+  readonly brokenRestart?: Server['restart']
   /** The user's answer when Essaim asks about untracked files. */
   readonly untracked: UntrackedChoice
 }
@@ -74,7 +76,7 @@ export const EDITS = [
   'git rm --cached',
   'tag',
 ] as const
-/** `repair` follows a first deployment that has failed. */
+/** `repair` removes `BROKEN_SERVICE` from the file. */
 export type Edit = (typeof EDITS)[number] | 'repair'
 
 /** The user stops or restarts the whole project or the container of its first server, and then brings it back. */
@@ -102,7 +104,8 @@ export const WORKER = 'worker'
 
 export type ProjectStep =
   | ({ readonly kind: 'first deployment' } & Mishap)
-  | { readonly kind: 'redeployment' }
+  /** Compose knows only `down`. Essaim also has `stack rm`, which is the `removal`. */
+  | ({ readonly kind: 'redeployment'; readonly after: 'down' | 'removal' } & Mishap)
   /** With `isFromFreshClone`, a colleague deploys the edit, who has none of the untracked files. */
   | ({ readonly kind: 'edit'; readonly what: Edit; readonly isFromFreshClone: boolean } & Mishap)
   | StopStep
@@ -218,7 +221,12 @@ function generateStep(random: Random, { servers }: Project): ProjectStep {
   const edits = EDITS.filter(isRelevant).map(
     (what) => ({ kind: 'edit', what, isFromFreshClone: isByColleague && what !== 'untracked files' }) as const,
   )
-  return pick<ProjectStep>(random, [...edits, crash, ...listTroubles(servers), { kind: 'redeployment' }])
+  return pick<ProjectStep>(random, [
+    ...edits,
+    crash,
+    ...listTroubles(servers),
+    { kind: 'redeployment', after: 'removal' },
+  ])
 }
 
 /** Frequent checks in all servers would take most of the test's CPU time. */

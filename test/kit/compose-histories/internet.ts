@@ -44,7 +44,13 @@ export class Internet {
     await this.#registry.start(REGISTRY)
     const site = join(stateDir, 'counter')
     mkdirSync(join(site, 'cgi-bin'), { recursive: true })
-    const counter = `#!/bin/sh\necho "$QUERY_STRING" >>${stateDir}/runs\nprintf 'Content-Type: text/plain\\r\\n\\r\\n'`
+    const counter = [
+      '#!/bin/sh',
+      `echo "$QUERY_STRING" >>${stateDir}/runs`,
+      `echo >>"${stateDir}/rows-$QUERY_STRING"`,
+      `printf 'Content-Type: text/plain\\r\\n\\r\\n'`,
+      `wc -l <"${stateDir}/rows-$QUERY_STRING"`,
+    ].join('\n')
     writeFileSync(join(site, 'cgi-bin/index.cgi'), counter, { mode: 0o755 })
     writeFileSync(join(stateDir, 'runs'), '')
     this.#host.spawn(['busybox', 'httpd', '-f', '-p', COUNTER, '-h', site])
@@ -54,6 +60,11 @@ export class Internet {
   countRuns(key: string): number {
     const runs = readFileSync(join(this.#host.stateDir, 'runs'), 'utf8').split('\n')
     return runs.filter((each) => each === key).length
+  }
+
+  /** Lets the next run of a seed succeed. */
+  emptyDatabase(key: string): void {
+    writeFileSync(join(this.#host.stateDir, `rows-${key}`), '')
   }
 
   push(reference: string, { version, user, volumes }: ImageSettings): void {

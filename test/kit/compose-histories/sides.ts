@@ -31,12 +31,13 @@ export interface Side {
   deploy(project: Project, directory: string, fails?: boolean): Promise<readonly string[]>
   /** Runs `up`, and kills it while it works. Returns the questions, as `deploy` does. */
   killUp(project: Project, directory: string, moment: KillMoment): Promise<readonly string[]>
+  down(directory: string): Promise<void>
   remove(project: Project, directory: string): Promise<void>
   /** Runs a command on the whole project, or on the container of its first server. */
   command(project: Project, directory: string, verb: Verb, target: StopStep['target']): Promise<void>
   /** Does what the user has to do to get servers back that have stopped unexpectedly. */
   recover(project: Project, servers: readonly string[], ending: Ending): Promise<void>
-  /** Waits until a service has exited with 0. */
+  /** Waits until a service has exited with 0, or a seed with any status. */
   waitForExit(project: Project, service: string): Promise<void>
   /** Cuts the power of all machines, and starts them again. */
   reboot(): Promise<void>
@@ -107,8 +108,12 @@ export class ComposeSide implements Side {
     return []
   }
 
-  remove(_project: Project, directory: string): Promise<void> {
+  down(directory: string): Promise<void> {
     return this.#compose(directory, 'down')
+  }
+
+  remove(_project: Project, directory: string): Promise<void> {
+    return this.down(directory)
   }
 
   async command(project: Project, directory: string, verb: Verb, target: StopStep['target']): Promise<void> {
@@ -198,7 +203,7 @@ export class EssaimSide implements Side {
   async deploy(project: Project, directory: string, fails = false): Promise<readonly string[]> {
     const command = [ESSAIM, 'stack', 'deploy', '--prune', project.name]
     const { result, questions } = await this.#runAndAnswer(project, directory, command)
-    if (fails) assert.match(result.stderr, new RegExp(`Release 1 of \\w+ has failed: .*_${BROKEN_SERVICE}`))
+    if (fails) assert.match(result.stderr, new RegExp(`Release \\d+ of \\w+ has failed: .*_${BROKEN_SERVICE}`))
     else assertSuccess(result)
     for (const name of project.oneShots) await this.waitForExit(project, name)
     return questions
@@ -214,17 +219,24 @@ export class EssaimSide implements Side {
 
   /** Repeats a command with the flags that its refusals offer. */
   async #runAndAnswer(project: Project, directory: string, words: readonly string[]) {
-    const env = { HOME: this.home, DOCKER_HOST: `unix://${this.#manager.socket}` }
     const command = [...words]
     const questions: string[] = []
     for (;;) {
-      const result = await runIn(directory, command, env)
+      const result = await runIn(directory, command, this.#environment)
       const isRefused = result.status !== 0 && !result.stdout.includes('Release ')
       const answer = isRefused ? findAnswer(project, result.stderr) : undefined
       if (answer === undefined || command.join(' ').includes(answer.join(' '))) return { result, questions }
       questions.push(answer[0] === '--untracked' ? answer[0] : result.stderr)
       command.push(...answer)
     }
+  }
+
+  get #environment(): NodeJS.ProcessEnv {
+    return { HOME: this.home, DOCKER_HOST: `unix://${this.#manager.socket}` }
+  }
+
+  async down(directory: string): Promise<void> {
+    assertSuccess(await runIn(directory, [ESSAIM, 'compose', 'down'], this.#environment))
   }
 
   async remove(project: Project): Promise<void> {
@@ -239,7 +251,7 @@ export class EssaimSide implements Side {
   }
 
   waitForExit({ name }: Project, service: string): Promise<void> {
-    return this.#waitUntilIdle(`${name}_${service}`)
+    return this.#waitUntilIdle(`${name}_${service}`, service === 'seed' ? 'failed' : 'complete')
   }
 
   /** `restart: "no"` keeps a server down. So does an exit with 0, if it has neither a policy nor a published port. */
