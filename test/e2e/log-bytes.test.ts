@@ -199,6 +199,18 @@ test('a search without a name covers all services', async () => {
   assert.deepEqual(found.match(/^\w+(?=\.1\.)/gm), ['plain', 'errors', 'terminal'])
 })
 
+test('compose logs keeps all words of a line that arrives in parts', async () => {
+  const text = 'some words '.repeat(30_000)
+  const script = `busybox yes 'some words ' | busybox tr -d '\\n' | head -c ${text.length}; echo; printf end; sleep 1000`
+  const app = { image: 'demo:1', command: ['sh', '-c', script], healthcheck: { disable: true } }
+  const file = join(directory, 'compose.yaml')
+  writeFileSync(file, JSON.stringify({ name: 'words', services: { app } }))
+  await read(ESSAIM, 'compose', '--file', file, 'up', '--detach')
+  const readLogs = (): Promise<string> => read(ESSAIM, 'compose', '--file', file, 'logs')
+  await eventually('the output', async () => (await readLogs()).endsWith('end\n'))
+  assert.ok((await readLogs()) === `app-1  | ${text}\napp-1  | end\n`, 'the log has other bytes')
+})
+
 test('logs --follow continues after the file was truncated', async () => {
   await m1.docker('run', '--detach', '--name', 'cut', '--no-healthcheck', 'demo:1', 'sleep', '1000')
   const say = (text: string): Promise<string> => m1.docker('exec', 'cut', 'sh', '-c', `echo ${text} >/proc/1/fd/1`)

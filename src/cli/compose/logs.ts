@@ -164,15 +164,21 @@ class LogPrinter {
       signal: this.#cli.signal,
     })
     const name = this.#formatName(this.#toName(replica))
-    // A long line arrives in parts, and each has a timestamp.
+    // A very long line arrives in parts, and only the first has a timestamp.
+    const unfinishedStreams = new Set<number>()
     let isInLine = false
-    for await (const { data } of task.Spec.ContainerSpec?.TTY ? splitLines(response) : demultiplex(response)) {
-      const timeEnd = data.indexOf(' ')
-      const time = data.toString('latin1', 0, timeEnd)
-      const prefix: string = isInLine ? '' : `${name}${this.#formatTime(time)}`
-      await this.#write(Buffer.concat([Buffer.from(prefix), data.subarray(timeEnd + 1)]))
+    const frames = task.Spec.ContainerSpec?.TTY ? splitLines(response) : demultiplex(response)
+    for await (const { stream, data } of frames) {
+      if (unfinishedStreams.delete(stream)) await this.#write(data)
+      else {
+        const timeEnd = data.indexOf(' ')
+        const time = data.toString('latin1', 0, timeEnd)
+        const prefix: string = `${isInLine ? '\n' : ''}${name}${this.#formatTime(time)}`
+        await this.#write(Buffer.concat([Buffer.from(prefix), data.subarray(timeEnd + 1)]))
+        this.#printedUntil.set(task.ID, time)
+      }
       isInLine = data.at(-1) !== LINE_FEED
-      this.#printedUntil.set(task.ID, time)
+      if (isInLine) unfinishedStreams.add(stream)
     }
     if (isInLine) await this.#write(Buffer.of(LINE_FEED))
   }
