@@ -34,6 +34,8 @@ export const MANAGER_ERROR_POINTS = {
   'reaping a task': at('orchestrator/reaper.ts', 'decideTask', 'task.serviceId', 'task-reaper loop'),
   "the scheduler's listener": at('scheduler/loop.ts', '#setTask', 'task.serviceId', 'listener of the scheduler loop'),
   'choosing a node': at('scheduler/core.ts', '#assign', 'placement.requirement.serviceId', 'scheduler loop'),
+  // The task has left its group by then.
+  'reserving resources': at('placement/generic-resources.ts', 'demandOn', 'arguments[1].serviceId', 'scheduler loop'),
   'writing an assignment': at('scheduler/loop.ts', 'assigned', 'task.serviceId', 'scheduler loop'),
   // The task has taken its addresses by then.
   'allocating a task': at('allocator/tasks.ts', 'allocated', 'task.serviceId', 'allocator loop'),

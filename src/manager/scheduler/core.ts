@@ -101,6 +101,8 @@ export class SchedulerCore {
   #nowMs = 0
   /** The group or the bound task that `decide` is working on. */
   #current: TaskGroup | Task | undefined
+  /** The task that is being assigned. It has already left its group. */
+  #assigningId: string | undefined
   readonly #sharingLimit: number
 
   /** @param sharingLimit differs from SHARING_LIMIT only in tests; it does not affect the decisions */
@@ -225,7 +227,9 @@ export class SchedulerCore {
   /** After `decide` has thrown, returns the waiting tasks that it was working on. This core is then unusable. */
   listInterruptedTasks(): readonly string[] {
     if (this.#current === undefined) return []
-    return this.#current instanceof TaskGroup ? this.#current.taskIds() : [this.#current.id]
+    if (!(this.#current instanceof TaskGroup)) return [this.#current.id]
+    const taskIds = this.#current.taskIds()
+    return this.#assigningId === undefined ? taskIds : [this.#assigningId, ...taskIds]
   }
 
   #largestFirst(): readonly { readonly group: TaskGroup }[] {
@@ -347,6 +351,7 @@ export class SchedulerCore {
 
   #assign(placement: TaskPlacement, entry: NodeEntry, preassigned: boolean): Assignment {
     const { taskId, requirement } = placement
+    this.#assigningId = taskId
     this.#leaveGroup(placement)
     placement.entry = entry
     placement.tentative = true
@@ -356,6 +361,7 @@ export class SchedulerCore {
     this.#backoffs.forget(taskId)
     const assignment = { taskId, nodeId: entry.node.id, generic: placement.generic, preassigned }
     const { currentMemory } = placement.footprint
+    this.#assigningId = undefined
     return currentMemory > 0 && entry.availableMemory < 0 ? { ...assignment, unmetMemory: currentMemory } : assignment
   }
 
