@@ -41,11 +41,54 @@ const portKey = (protocol: string, port: number): string => `${protocol} . ${por
 
 const isWildcard = (address: string): boolean => address === '' || address === '0.0.0.0' || address === '::'
 
-const meshChainName = (protocol: string, port: number): string => `e_p_${protocol}_${port}`
+/** Ports of the mesh that share a chain. */
+interface MeshRange {
+  readonly first: RulesMeshPort
+  readonly ports: RulesMeshPort[]
+}
+
+const toChainName = ({ first, ports }: MeshRange): string =>
+  `e_p_${first.protocol}_${first.publishedPort}${ports.length > 1 ? '_range' : ''}`
+
+/**
+ * Groups consecutive ports that lead to the same ports of the same backends, and leaves out those without backends.
+ *
+ * A chain is rewritten whenever a backend changes, and no container of the node starts meanwhile. With a chain for each
+ * port, a range of 2,000 ports would take the kernel seconds each time.
+ */
+function toRanges(mesh: readonly RulesMeshPort[]): readonly MeshRange[] {
+  const ranges: MeshRange[] = []
+  // Docker's client lists the ports of a range in random order.
+  for (const port of mesh.toSorted(byProtocolAndPort)) {
+    if (port.backends.length === 0) continue
+    const last = ranges.at(-1)
+    if (last !== undefined && continuesRange(last, port)) last.ports.push(port)
+    else ranges.push({ first: port, ports: [port] })
+  }
+  return ranges
+}
+
+function byProtocolAndPort(left: RulesMeshPort, right: RulesMeshPort): number {
+  if (left.protocol === right.protocol) return left.publishedPort - right.publishedPort
+  return left.protocol < right.protocol ? -1 : 1
+}
+
+function continuesRange({ first, ports }: MeshRange, next: RulesMeshPort): boolean {
+  return (
+    next.publishedPort === first.publishedPort + ports.length &&
+    next.protocol === first.protocol &&
+    next.hostAddress === first.hostAddress &&
+    first.targetPort === first.publishedPort &&
+    next.targetPort === next.publishedPort &&
+    next.backends.length === first.backends.length &&
+    next.backends.every((backend, index) => backend === first.backends[index])
+  )
+}
 
 export function addPublishing(builder: RulesetBuilder, input: PublishedPorts, words: FamilyWords): void {
   const { family: ip } = words
-  addPortSets(builder, input, words)
+  const ranges = toRanges(input.mesh)
+  addPortSets(builder, input, ranges, words)
   const isLimited = input.mesh.some((port) => port.hostAddress !== undefined)
   const forward = (key: string, suffix: string): readonly string[] => [
     `${key} @e_fwd${suffix}_overlay ${INTO_OVERLAY}`,
@@ -57,9 +100,10 @@ export function addPublishing(builder: RulesetBuilder, input: PublishedPorts, wo
     ...forward(`meta l4proto . ${ip} daddr . th dport`, '_addr'),
     ...forward('meta l4proto . th dport', ''),
   ])
-  for (const { protocol, publishedPort, targetPort, backends } of input.mesh) {
-    if (backends.length === 0) continue
-    builder.chain(meshChainName(protocol, publishedPort), [INTO_OVERLAY, ...balanceRules(backends, targetPort)])
+  for (const range of ranges) {
+    // Without a port, the rule keeps the port of each packet.
+    const targetPort = range.ports.length > 1 ? undefined : range.first.targetPort
+    builder.chain(toChainName(range), [INTO_OVERLAY, ...balanceRules(range.first.backends, targetPort)])
   }
   // Packets between link-local addresses cannot be routed to a container. essaimd relays them.
   const routable = ip === 'ip6' ? 'ip6 daddr != fe80::/16 ' : ''
@@ -76,7 +120,12 @@ export function addPublishing(builder: RulesetBuilder, input: PublishedPorts, wo
   builder.chain('e_out', [`${own}oifname != @e_overlays ${published}`], 'type nat hook output priority -100')
 }
 
-function addPortSets(builder: RulesetBuilder, input: PublishedPorts, { address }: FamilyWords): void {
+function addPortSets(
+  builder: RulesetBuilder,
+  input: PublishedPorts,
+  ranges: readonly MeshRange[],
+  { address }: FamilyWords,
+): void {
   const target = (forward: RulesForward): string => `${forward.targetAddress} . ${forward.targetPort}`
   if (input.bridges.some((bridge) => bridge.direct !== undefined)) {
     // A port for one address of the host, such as 127.0.0.1, stays closed to others.
@@ -96,7 +145,8 @@ function addPortSets(builder: RulesetBuilder, input: PublishedPorts, { address }
     builder.map(`e_fwd${suffix}`, `type ${type} : ${address} . inet_service`, targets)
     builder.set(`e_fwd${suffix}_overlay`, `type ${type}`, forwards.filter((each) => each.isOnOverlay).map(keyOf))
     const mesh = input.mesh.filter(({ hostAddress }) => (hostAddress !== undefined) === isBound)
-    if (!isBound || mesh.length > 0) addMeshSets(builder, mesh, suffix, type)
+    const served = ranges.filter(({ first }) => (first.hostAddress !== undefined) === isBound)
+    if (!isBound || mesh.length > 0) addMeshSets(builder, mesh, served, suffix, type)
   }
   builder.set(
     'e_relayed',
@@ -105,15 +155,19 @@ function addPortSets(builder: RulesetBuilder, input: PublishedPorts, { address }
   )
 }
 
-function addMeshSets(builder: RulesetBuilder, ports: readonly RulesMeshPort[], suffix: string, type: string): void {
+function addMeshSets(
+  builder: RulesetBuilder,
+  ports: readonly RulesMeshPort[],
+  ranges: readonly MeshRange[],
+  suffix: string,
+  type: string,
+): void {
   const keyOf = ({ protocol, hostAddress, publishedPort }: RulesMeshPort): string =>
     [protocol, ...(hostAddress === undefined ? [] : [hostAddress]), publishedPort].join(' . ')
   builder.map(
     `e_pub${suffix}`,
     `type ${type} : verdict`,
-    ports
-      .filter((port) => port.backends.length > 0)
-      .map((port) => [keyOf(port), `goto ${meshChainName(port.protocol, port.publishedPort)}`]),
+    ranges.flatMap((range) => range.ports.map((port) => [keyOf(port), `goto ${toChainName(range)}`] as const)),
   )
   builder.map(
     `e_mesh_ports${suffix}`,

@@ -147,6 +147,8 @@ const HOST: HostRulesInput = {
     { protocol: 'tcp', publishedPort: 443, targetPort: 8443, backends: ['10.0.0.5', '10.0.0.6', '10.0.0.7'] },
     { protocol: 'sctp', publishedPort: 444, targetPort: 8443, backends: ['10.0.0.5'] },
     { protocol: 'udp', publishedPort: 445, targetPort: 8443, backends: [] },
+    { protocol: 'udp', publishedPort: 500, targetPort: 500, backends: ['10.0.0.5', '10.0.0.6'] },
+    { protocol: 'udp', publishedPort: 501, targetPort: 501, backends: ['10.0.0.5', '10.0.0.6'] },
   ],
   selfPairs: [['10.0.1.5', '10.0.0.5']],
   apart: ['172.17.0.2'],
