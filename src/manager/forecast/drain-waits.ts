@@ -6,7 +6,7 @@ import { toPlainText } from '../../shared/base/safe-text.ts'
 import { slotInput } from '../orchestrator/slot-input.ts'
 import { decideSlot } from '../orchestrator/slot/index.ts'
 import { volumeKeys, type ReadView } from '../store/index.ts'
-import { listActiveTasks, READY_TIMEOUT_MS } from '../task-rules/departure.ts'
+import { findMoveLimit, listActiveTasks, READY_TIMEOUT_MS } from '../task-rules/departure.ts'
 import { findGraceMs } from '../task-rules/stop-timeout.ts'
 import { isDrained, isLost, isUnplaced, shouldRun, stateOf } from '../task-rules/task-life.ts'
 import { hostnameOf } from '../volumes/binding.ts'
@@ -16,6 +16,8 @@ import { destinationOf } from '../volumes/operations.ts'
 
 /** Further waits of a node are only counted. */
 const MAX_WAITS = 10
+/** A service that leaves in so many turns or fewer needs no advice. Its replicas might otherwise all stop together. */
+const FEW_TURNS = 2
 
 /** Returns the drained nodes that are not empty yet. Nothing can leave a node that is down. */
 export function listDrains(view: ReadView, nowMs: number): readonly Drain[] {
@@ -37,14 +39,24 @@ function listVolumeWaits(view: ReadView, nodeId: string): readonly string[] {
   })
 }
 
-/** Returns one wait for each service that still has tasks on the node. */
+/** Returns the waits of each service that still has tasks on the node. */
 function listTaskWaits(view: ReadView, nodeId: string, nowMs: number): readonly string[] {
   const byService = Map.groupBy(listActiveTasks(view, nodeId), ({ serviceId }) => serviceId)
-  const waits = [...byService].map(([serviceId, tasks]) => {
+  const waits = [...byService].flatMap(([serviceId, tasks]) => {
     const service = view.get('service', serviceId)
-    return service ? describeWait(view, service, tasks, nowMs) : 'the tasks of a removed service to stop'
+    if (service === undefined) return 'the tasks of a removed service to stop'
+    return [describeWait(view, service, tasks, nowMs), ...describePace(view, service, tasks)]
   })
   return [...new Set(waits)].sort()
+}
+
+/** The text does not count the replicas, so that a client that prints each new wait prints it only once. */
+function describePace(view: ReadView, service: Service, tasks: readonly Task[]): readonly string[] {
+  const queued = tasks.filter((task) => task.slot > 0 && shouldRun(task) && standingOf(view, task) === 'free')
+  const limit = findMoveLimit(service)
+  if (service.jobStatus !== undefined || queued.length <= limit * FEW_TURNS) return []
+  const name = nameOf(service)
+  return [`the replicas of ${name} to leave, ${limit} at a time; "essaim service update --update-parallelism N ${name}" changes that`]
 }
 
 function describeWait(view: ReadView, service: Service, tasks: readonly Task[], nowMs: number): string {

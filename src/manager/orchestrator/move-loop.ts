@@ -17,9 +17,9 @@ import type { Change, ReadView, WriteView } from '../store/index.ts'
 import { needsRoom } from '../task-rules/predecessor.ts'
 import { createdAtMs, isDead, isLost, isStuck, shouldRun, stateOf, lackedRoom } from '../task-rules/task-life.ts'
 import { findMoveCheck, type ClusterUsage } from '../usage.ts'
-import { isUnderPressure, listRebalances, listReliefs, wantsSpread, type BalanceOf, type TaskMove } from './moves.ts'
+import { findSocketProof, isUnderPressure, listRebalances, listReliefs, wantsSpread } from './moves.ts'
+import type { BalanceOf, TaskMove } from './moves.ts'
 import type { LoopComponents } from './service-loop.ts'
-import { readyPortsOf } from './ready-ports.ts'
 import { applySteps, type StoreStep } from './steps.ts'
 import { newTask } from './task-factory.ts'
 import { startsFirstInOptionalMove } from '../task-rules/start-first.ts'
@@ -257,8 +257,8 @@ export class MoveLoop extends RoundLoop {
       overlaps,
     }
     // As in a release, the old task serves until the new one listens.
-    const readyPorts = overlaps ? readyPortsOf({ ...service, behavesAsInCompose: true }) : replacement.readyPorts
-    const successor = { ...replacement, ...(readyPorts && { readyPorts }), predecessor, unreadySinceMs: clock.wallMs() }
+    const proof = overlaps ? findSocketProof(service, task) : undefined
+    const successor = { ...replacement, ...proof, predecessor, unreadySinceMs: clock.wallMs() }
     applySteps(view, [{ type: 'create', task: successor }])
     this.#triedAtMs.set(task.id, clock.monotonicMs())
   }

@@ -11,12 +11,15 @@ import type { Node, Service, Task } from '../../../proto/gen/objects.ts'
 import { listConditions } from '../../shared/causes/conditions.ts'
 import { belongsOn, computeCrowdingLimit, ESTIMATE_MARGIN, refusalOn, Spread, takesTasks } from '../placement/index.ts'
 import type { Footprint, MemoryBalance, SpreadChange } from '../placement/index.ts'
+import { containerOf } from '../service-state.ts'
 import type { ReadView } from '../store/index.ts'
 import { findDeparture } from '../task-rules/departure.ts'
 import { isTaskDirty } from '../task-rules/dirty.ts'
 import { createdAtMs, shouldRun, stateOf } from '../task-rules/task-life.ts'
 import { allowsOptionalMoves, isStateless } from '../task-rules/movable.ts'
 import { hasAnnouncedShutdown } from '../task-rules/shutdown.ts'
+import { startsFirstInOptionalMove } from '../task-rules/start-first.ts'
+import { readyPortsOf } from './ready-ports.ts'
 
 /** A node is under pressure when less than this share of its memory is available. */
 const PRESSURE_SHARE = 0.1
@@ -99,9 +102,29 @@ export function* listRebalances(
   const findTarget = createTargetSearch(view, service, balanceOf, isWanted)
   for (const source of sources)
     for (const task of (byNode.get(source.id) ?? []).toSorted((left, right) => right.slot - left.slot)) {
+      if (service.spec?.rebalance !== true && !canMoveSafely(view, service, task)) continue
       const target = findTarget(task, targets)
       if (target !== undefined) yield { task, service, target, isRebalance: true }
     }
+}
+
+/**
+ * Returns true if the task keeps running until its successor has proven that it works. Without such a proof, a
+ * successor that always crashes on its node would replace a healthy replica.
+ */
+function canMoveSafely(view: ReadView, service: Service, task: Task): boolean {
+  const [checkKind = 'NONE'] = containerOf(service.spec)?.healthCheck?.test ?? []
+  // Only the node knows the check of an image.
+  const hasCheck = checkKind !== 'NONE' || (task.status?.process?.checkTimeMs ?? 0) > 0
+  return startsFirstInOptionalMove(view, service) && (hasCheck || findSocketProof(service, task) !== undefined)
+}
+
+/** Returns the ports or the number of sockets that the successor of a task must open; undefined if none is known. */
+export function findSocketProof(service: Service, task: Task): Pick<Task, 'readyPorts' | 'awaitedSockets'> | undefined {
+  const readyPorts = readyPortsOf({ ...service, behavesAsInCompose: true })
+  if (readyPorts !== undefined) return { readyPorts }
+  const awaitedSockets = task.status?.links?.sockets ?? 0
+  return awaitedSockets > 0 ? { awaitedSockets } : undefined
 }
 
 const listReplicas = (view: ReadView, { id }: Service): readonly Task[] =>

@@ -135,6 +135,19 @@ test('a drain waits for the replacement that uses the limit, and not for one tha
   assert.deepEqual(await listWaits({ services: [web], tasks }), ['web.2 to become ready on c (at most 5 minutes)'])
 })
 
+test('a drain with many replicas of a service names the flag that moves more of them at a time', async () => {
+  const listAdvice = async (slots: readonly number[], parallelism: number) => {
+    const services = [Service.fromPartial({ ...web, spec: { ...web.spec, update: { parallelism } } })]
+    const waits = await listWaits({ services, tasks: slots.map((slot) => task(web, slot, { nodeId: 'a' })) })
+    return waits.filter((wait) => wait.includes('--update-parallelism'))
+  }
+  assert.deepEqual(await listAdvice([1, 2, 3], 1), [
+    'the replicas of web to leave, 1 at a time; "essaim service update --update-parallelism N web" changes that',
+  ])
+  assert.deepEqual(await listAdvice([1, 2], 1), [])
+  assert.deepEqual(await listAdvice([1, 2, 3], 3), [])
+})
+
 test('a drain waits for a stopping task and for a volume, unless its node is down', async () => {
   const tasks = [task(web, 1, { nodeId: 'a', desiredState: TaskState.SHUTDOWN })]
   assert.deepEqual(await listWaits({ services: [web], tasks }), ['web.1 to stop (its grace period is 10 s)'])

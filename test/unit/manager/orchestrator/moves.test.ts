@@ -174,7 +174,7 @@ test('--rebalance keeps the branches of a placement preference even, and skips a
 })
 
 /** Returns a cluster with two nodes in each of two zones. `web` has one replica on each. */
-async function startInZones(spec: PartialSpec = {}, settings = {}): Promise<PackingCluster> {
+async function startInZones(spec: PartialSpec = SERVING, settings = {}): Promise<PackingCluster> {
   const cluster = await PackingCluster.start(Array<number>(4).fill(1_000 * MIB), settings)
   for (const [id, zone] of Object.entries({ n1: 'east', n2: 'east', n3: 'west', n4: 'west' }))
     await setSpec(cluster, id, { annotations: { labels: { zone } } })
@@ -194,7 +194,7 @@ async function cutOffWest(cluster: PackingCluster, thenMs: number): Promise<void
 }
 
 test('a service with placement preferences is back in a zone within five minutes after its return', async () => {
-  const cluster = await startInZones(replicas(4))
+  const cluster = await startInZones({ ...SERVING, ...replicas(4) })
   await cutOffWest(cluster, 5 * MINUTE_MS)
   assert.deepEqual([countInWest(cluster), cluster.moves.length], [2, 2])
 })
@@ -215,9 +215,40 @@ test('a new leader does not take a zone that has just returned for stable', asyn
   assert.equal(countInWest(cluster), 1)
 })
 
+const START_FIRST: PartialSpec = { update: { order: UpdateOrder.START_FIRST } }
+const WITH_CHECK: PartialSpec = {
+  task: { runtime: { $case: 'container', value: { healthCheck: { test: ['CMD', 'check'] } } } },
+}
+
+for (const [reason, spec] of Object.entries({
+  'a health check': { ...START_FIRST, ...WITH_CHECK },
+  '--rebalance': { rebalance: true },
+}))
+  test(`a replica without a port moves back to its zone with ${reason}`, async () => {
+    const cluster = await startInZones(spec)
+    await cutOffWest(cluster, 5 * MINUTE_MS)
+    assert.equal(countInWest(cluster), 1)
+  })
+
+test('the successor of a replica without a port or a check must open as many sockets', async () => {
+  const cluster = await startInZones(START_FIRST)
+  await cutOffWest(cluster, MINUTE_MS)
+  await cluster.store.update((view) => {
+    for (const task of cluster.tasks('web'))
+      view.update('task', { ...task, status: { ...task.status!, links: { sockets: 2, serviceIds: [] } } })
+  })
+  await cluster.clock.run(4 * MINUTE_MS)
+  assert.deepEqual(
+    cluster.moves.map(({ awaitedSockets }) => awaitedSockets),
+    [2],
+  )
+})
+
 for (const [when, spec, settings] of [
-  ['without preferences', { task: { placement: {} } }, {}],
-  ['until an upgrade is finished', {}, { featureLevel: DECLARED_SPREAD_LEVEL - 1 }],
+  ['without preferences', { ...SERVING, task: { placement: {} } }, {}],
+  ['if its successor could not prove that it works', START_FIRST, {}],
+  ['if it would stop first', { ...SERVING, update: { order: UpdateOrder.STOP_FIRST } }, {}],
+  ['until an upgrade is finished', SERVING, { featureLevel: DECLARED_SPREAD_LEVEL - 1 }],
 ] as const)
   test(`no replica moves back unasked ${when}`, async () => {
     const cluster = await startInZones(spec, settings)
