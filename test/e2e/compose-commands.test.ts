@@ -178,11 +178,10 @@ describe('essaim compose', { skip: composeIsMissing }, () => {
     assert.equal((await withEssaim('compose exec web true; compose exec console true')).stderr, '')
   })
 
-  test('a second checkout is told the name of its stack, and is the same project under that name', async () => {
-    const refused = await withEssaim('cp -r . ../second; cd ../second; compose up -d')
-    assert.equal(refused.status, 1)
-    assert.match(refused.stderr, /already runs as the stack shop/)
-    const named = await withEssaim(`cd ../second; compose -p second ps -q
+  test('a second checkout is a project of its own, and is the same project under the name of the stack', async () => {
+    const own = await withEssaim('cp -r . ../second; cd ../second; compose ps -q')
+    assert.deepEqual([own.status, own.stdout], [0, ''], own.stderr)
+    const named = await withEssaim(`cd ../second
       echo COMPOSE_PROJECT_NAME=shop >.env; compose stop tool; cd /; compose -p shop ps --services db`)
     assert.equal(named.stdout, 'db\n', named.stderr)
   })

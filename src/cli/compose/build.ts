@@ -32,7 +32,7 @@ export const build: CommandSpec = {
     '--ssh': 'pass a key or a token with "secrets" under "build"',
   },
   async run(cli, services, options) {
-    const project = await openProject(cli, options, 'release')
+    const project = await openProject(cli, options, 'use')
     const selection = { services, withDependencies: options['withDependencies'] === true }
     const adjust = (release: ProjectRelease) => toBuildRelease(cli, release, options)
     const scope = { ...selection, edit: withoutMounts, adjust }

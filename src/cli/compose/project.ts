@@ -10,7 +10,7 @@ import { checkName } from '../stack/options.ts'
 import { readSource, type ProjectSource } from '../stack/source.ts'
 import type { ServiceObject } from '../swarm-types.ts'
 import { hasComposeFile, listInactiveKeys, listServiceKeys, loadForStack } from './files.ts'
-import { confirmOtherProject, requireNoOtherName } from './identity.ts'
+import { confirmOtherProject } from './identity.ts'
 import { isJob, listServices, toServiceKey } from './replicas.ts'
 
 /** The flags before the command's name. */
@@ -34,11 +34,8 @@ export interface Project {
   readonly source: ProjectSource
 }
 
-/**
- * What a command does to the stack. `use` reads it or works in it, `interrupt` stops processes, and `release` may
- * create the stack.
- */
-export type Intent = 'use' | 'interrupt' | 'release'
+/** What a command does to the stack. `use` reads it, works in it or makes a release, and `interrupt` stops processes. */
+export type Intent = 'use' | 'interrupt'
 
 export interface OpenedProject extends Project {
   /** The services of the stack when the command began. */
@@ -51,17 +48,15 @@ export interface OpenedProject extends Project {
  * Finds the project, and makes sure that its stack is the one that the user means. With `-p`, the user has said so.
  * A release is not checked for another project's stack here, because its plan asks that question.
  *
- * @throws the errors of `findProject`, `requireNoOtherName` and `confirmOtherProject`
+ * @throws the errors of `findProject` and `confirmOtherProject`
  */
 export async function openProject(cli: Cli, options: OptionValues, intent: Intent): Promise<OpenedProject> {
   const { stack, source } = await findProject(cli, options)
   const services = await listServices(cli, stack)
   if (intent === 'interrupt') cli.stderr.write(`Stack ${stack} on ${describeCluster(cli)}\n`)
   const isNamed = Boolean(options['projectName'])
-  if (!isNamed) {
-    if (services.length === 0) await requireNoOtherName(cli, source, stack)
-    else if (intent === 'interrupt') await confirmOtherProject(cli, source, { stack, services })
-  }
+  if (intent === 'interrupt' && !isNamed && services.length > 0)
+    await confirmOtherProject(cli, source, { stack, services })
   return { stack, source, services, isNamed }
 }
 

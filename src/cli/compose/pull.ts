@@ -26,7 +26,7 @@ export const pull: CommandSpec = {
     const policy = options['policy'] as string | undefined
     if (policy !== undefined && !POLICIES.includes(policy))
       throw invalidArgument('flag', `invalid --policy ${policy}: use ${POLICIES.join(' or ')}`)
-    const project = await openProject(cli, options, 'release')
+    const project = await openProject(cli, options, 'use')
     const { stack } = project
     const file = await loadProject(cli, project)
     const withDependencies = options['includeDeps'] === true

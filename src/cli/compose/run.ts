@@ -86,7 +86,7 @@ export const run: CommandSpec = {
 
     // The standard output belongs to the command, because it may be a dump.
     const reporting = { ...cli, stdout: cli.stderr }
-    const project = await openProject(reporting, options, 'release')
+    const project = await openProject(reporting, options, 'use')
     const settings = await prepareSettings(reporting, project, service, options)
     if (settings === undefined) return 1
 

@@ -73,7 +73,7 @@ export const up: CommandSpec = {
   },
   async run(cli, names, options) {
     checkUpFlags(options)
-    const project = await openProject(cli, options, 'release')
+    const project = await openProject(cli, options, 'use')
     if (options['recreate'] === false) await startStopped(cli, project, names, options)
     const { status, selected, since } = await deployOrExplain(cli, project, names, options)
     if (status !== 0) return status

@@ -7,6 +7,8 @@ import {
   type TaskSpec,
 } from '../../../proto/gen/objects.ts'
 import { invalidArgument } from '../../shared/base/errors.ts'
+import { describeReservation } from '../../shared/releases/reservations.ts'
+import { findDownStack } from '../down-stacks.ts'
 import type { ReadView } from '../store/contract.ts'
 import { canShare, findAllocatedMode, listPublishers, publishedBy, toPortKey } from '../published-ports.ts'
 import { find } from './references.ts'
@@ -51,9 +53,10 @@ export function checkReferences(view: ReadView, task: TaskSpec): void {
  * Checks that no other service has the same ports, or asks for them. A port that the service has already is not
  * checked, because another service may be waiting for it after an automatic rollback.
  *
+ * @param stack that of the service; '' if it has none
  * @throws invalid-argument `port-in-use`
  */
-export function checkPorts(view: ReadView, ports: readonly PortConfig[], serviceId: string): void {
+export function checkPorts(view: ReadView, ports: readonly PortConfig[], serviceId: string, stack: string): void {
   const current = view.get('service', serviceId)
   const isAllocated = (port: PortConfig): boolean =>
     current !== undefined && findAllocatedMode(current, port) === port.mode
@@ -68,14 +71,13 @@ export function checkPorts(view: ReadView, ports: readonly PortConfig[], service
       // The view of a deployer lists all services, but finds only its own.
       const isVisible = view.get('service', service.id) !== undefined
       const holder = isVisible ? `service '${service.spec?.annotations?.name ?? ''}' (${service.id})` : 'another stack'
-      throw invalidArgument(
-        'port-in-use',
-        `port '${port.publishedPort}' is already in use by ${holder} as ${how} port`,
-        {
-          facts: { field: 'EndpointSpec.Ports', port: port.publishedPort },
-          hint: 'publish another port',
-        },
-      )
+      const problem = `port '${port.publishedPort}' is already in use by ${holder} as ${how} port`
+      const facts = { field: 'EndpointSpec.Ports', port: port.publishedPort }
+      const downStack = isVisible ? findDownStack(view, service) : undefined
+      if (downStack === undefined)
+        throw invalidArgument('port-in-use', problem, { facts, hint: 'publish another port' })
+      const forRename = downStack === stack ? '. If you have renamed the service, add --prune instead' : ''
+      throw invalidArgument('port-in-use', `${problem}: ${describeReservation(downStack, 'port')}${forRename}`, { facts })
     }
   }
 }

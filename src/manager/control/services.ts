@@ -269,7 +269,7 @@ function acceptSpec(view: ReadView, spec: ValidSpec, serviceId: string): Service
   const accepted = { ...spec, networks: [], task: { ...spec.task, networks: resolveNetworks(view, named) } }
   requireFieldLevels(accepted, view.cluster()?.featureLevel ?? 0)
   checkReferences(view, accepted.task)
-  checkPorts(view, accepted.endpoint?.ports ?? [], serviceId)
+  checkPorts(view, accepted.endpoint?.ports ?? [], serviceId, stackOf(accepted.annotations?.labels))
   return accepted
 }
 

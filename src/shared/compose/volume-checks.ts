@@ -8,21 +8,25 @@ import { nameOf } from './names.ts'
 import type { ComposeService } from './schema.ts'
 
 export function checkVolumes(conversion: Conversion, name: string, { volumes = [] }: ComposeService): void {
-  for (const [index, { type, source }] of volumes.entries()) {
-    if (type === 'volume' && source !== undefined) checkNamed(conversion, `services.${name}.volumes[${index}]`, source)
+  for (const [index, { type, source, target }] of volumes.entries()) {
+    if (type === 'volume' && source !== undefined)
+      checkNamed(conversion, `services.${name}.volumes[${index}]`, source, target)
   }
 }
 
-function checkNamed({ stack, file, running, refuse, check }: Conversion, place: string, key: string): void {
+function checkNamed({ stack, file, running, refuse, check }: Conversion, place: string, key: string, target: string): void {
   const declared = file.project.volumes.get(key) ?? {}
   const { name, external } = nameOf('volumes', key, declared, stack)
   if ([...running.values()].some(({ mounts }) => mounts.some(({ Source }) => Source === name))) return
   // Compose refuses an external volume that does not exist. A node would create it.
   if (external && !name.includes('{{')) check(place, 'volume', name)
   const { o: options = '', device = '/' } = declared.driver_opts ?? {}
-  if (!external && /(^|,)r?bind(,|$)/.test(options) && !isAbsolute(device) && !device.includes('{{'))
-    refuse(
-      `volumes.${key}.driver_opts.device`,
-      `${device} is a directory of your machine; write an absolute path of the node, or remove driver_opts`,
-    )
+  if (external || !/(^|,)r?bind(,|$)/.test(options) || isAbsolute(device) || device.includes('{{')) return
+  // Without a leading dot, the source of a mount is the name of a volume.
+  const directory = /^[.~]/.test(device) ? device : `./${device}`
+  refuse(
+    `volumes.${key}.driver_opts.device`,
+    `${device} is a directory of your machine; to send its files, write "${directory}:${target}" at ${place}, ` +
+      'or else give device an absolute path of the node',
+  )
 }

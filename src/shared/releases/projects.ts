@@ -5,7 +5,7 @@ import type { ProjectTraits } from '../api-types/releases.ts'
  * Projects in differently named directories count as the same if they share at least this fraction of their marks.
  * Marks stand for a project's services, rules, variables, volumes and top-level files.
  */
-export const SAME_PROJECT_SHARE = 2 / 3
+const SAME_PROJECT_SHARE = 2 / 3
 /**
  * The threshold for directories with the same name, such as `deploy`. In that case, a project with fewer than
  * `MIN_MARKS` marks may change completely.
@@ -22,17 +22,4 @@ export function isOtherProject(running: ProjectTraits, project: ProjectTraits): 
   const count = Math.min(running.Marks.length, project.Marks.length)
   if (running.Folder === project.Folder) return count >= MIN_MARKS && common.size <= count * SAME_DIRECTORY_SHARE
   return common.size < count * SAME_PROJECT_SHARE
-}
-
-/**
- * Returns whether the marks show that the projects are the same. Equal services do not, because many unrelated projects
- * consist of `web` and `db`. If the marks show nothing else, neither this function nor `isOtherProject` returns true.
- */
-export function isSameProject(running: ProjectTraits, project: ProjectTraits): boolean {
-  const listDistinctive = ({ Marks }: ProjectTraits) => new Set(Marks.filter((mark) => !mark.startsWith('service ')))
-  const recorded = listDistinctive(running)
-  const local = listDistinctive(project)
-  const common = recorded.intersection(local).size
-  const isMostlyEqual = common > 0 && common >= Math.min(recorded.size, local.size) * SAME_PROJECT_SHARE
-  return isMostlyEqual && !isOtherProject(running, project)
 }

@@ -1,4 +1,5 @@
 /** Effects on HTTP routes and networks. */
+import { describeReservation } from '../../releases/reservations.ts'
 import { defineEffect, defineQuotedEffect } from '../definition.ts'
 
 /** Two services of different stacks whose routes match the same requests. */
@@ -7,6 +8,8 @@ interface Competition {
   readonly rule: string
   /** The other service. Undefined if the user may not see its stack. */
   readonly rival: string | undefined
+  /** The rival's stack, if it is down and the user may see it. */
+  readonly downStack?: string | undefined
   /** The label that allows a shared route. */
   readonly label: string
 }
@@ -19,9 +22,11 @@ interface DomainGrant {
 const formatRival = (rival: string | undefined): string =>
   rival === undefined ? 'another stack' : `the service ${rival}`
 
-const describeCompetition = ({ service, rule, rival, label }: Competition): string =>
-  `service ${service} and ${formatRival(rival)} compete for the requests of ${rule}; ` +
-  `change its rule, or add the label ${label}=true if that is intended`
+function describeCompetition({ service, rule, rival, downStack, label }: Competition): string {
+  const problem = `service ${service} and ${formatRival(rival)} compete for the requests of ${rule}`
+  if (downStack !== undefined) return `${problem}: ${describeReservation(downStack, 'domain')}`
+  return `${problem}; change its rule, or add the label ${label}=true if that is intended`
+}
 
 export const ROUTE_EFFECTS = {
   'lost-domain': defineEffect<{ stack: string; host: string }>({

@@ -125,9 +125,11 @@ export const VARIABLE_EFFECTS = {
       `to store yours, run "essaim stack env set ${variablesOf} ${keys[0] ?? 'NAME'}=value"`,
   }),
 
-  'kept-env-file': defineEffect<{ envFile: string }>({
+  'kept-env-file': defineEffect<{ envFile: string; names: readonly string[] }>({
     risk: 'not-applied',
-    describe: ({ envFile }) => `${envFile} is missing here, so its variables keep the values of the running release`,
+    describe: ({ envFile, names }) =>
+      `${envFile} is missing here, so these variables keep the values of the running release: ${formatNames(names)}. ` +
+      `To remove them, deploy with an empty ${envFile}`,
   }),
 
   'withheld-variables': defineEffect<{ variablesOf: string; envFile: string; names: readonly string[] }>({

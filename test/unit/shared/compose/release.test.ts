@@ -412,6 +412,18 @@ test('a volume that would be empty in a cluster is refused, unless the stack run
     assert.deepEqual(after(release(text, { running: afterSwarm(text) })), afterSwarm(text))
 })
 
+test('a volume that binds a directory of the project is refused with a mount that sends its files', () => {
+  for (const device of ['./site', 'site']) {
+    const declared = `volumes: { v: { driver_opts: { type: none, o: bind, device: ${device} } } }`
+    assert.throws(
+      () => release(web('volumes: ["v:/a"]', declared)),
+      /write "\.\/site:\/a" at services\.web\.volumes\[0\]/,
+    )
+    const { uploads } = release(web('volumes: ["./site:/a"]', declared))
+    assert.ok(uploads.some(({ path }) => path === '/shop/site'))
+  }
+})
+
 test('a new directory does not get the volume of another one with a similar name', () => {
   const first = 'volumes: ["./db-data:/a"]'
   const both = web(first, '  b: { image: b, volumes: ["./db/data:/b"] }')

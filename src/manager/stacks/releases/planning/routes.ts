@@ -5,6 +5,7 @@ import { maySee } from '../../../../shared/access/index.ts'
 import { wantsRoutes } from '../../../../shared/http-routes/index.ts'
 import type { RouteConflict } from '../../../../shared/problems/index.ts'
 import type { ReleaseEffect } from '../../../../shared/risks/index.ts'
+import { findDownStack } from '../../../down-stacks.ts'
 import { findRouteConflicts, SHARED_ROUTE_LABEL } from '../../../route-conflicts.ts'
 import { defineSelection, type ReadView } from '../../../store/index.ts'
 import { contentOf, findService, isDrivenByLeader } from '../model/records.ts'
@@ -30,7 +31,8 @@ function toEffect(writer: Writer, { services }: RouteConflict, existedBefore: bo
   const rival = maySee(actorOf(writer).user, other.stack) ? other.name : undefined
   if (other.hasLost) return { kind: 'taken-host', service: own.name, host: other.host, rival }
 
-  const competition = { service: own.name, rule: own.rule, rival, label: SHARED_ROUTE_LABEL }
+  const downStack = rival === undefined ? undefined : findDownStack(writer.view, writer.view.get('service', other.id))
+  const competition = { service: own.name, rule: own.rule, rival, downStack, label: SHARED_ROUTE_LABEL }
   // A deployer's route blocks an admin's release only if its host was granted by exact name.
   const isOverruled = other.confined && own.host === ''
   if (isOverruled || existedBefore) return { kind: 'tolerated-route-conflict', ...competition }

@@ -79,6 +79,19 @@ test("a client without the env files keeps production's values, but its shell an
   assert.deepEqual(envOf(team, 'web'), ['KEY=rotated', 'URL=db://rotated'])
 })
 
+test('a deleted optional env file stays in force, and the warning names its variables and how to remove them', async () => {
+  const team = await Team.start()
+  const optional = { web: { env_file: [{ path: 'debug.env', required: false }] } }
+  await deploy(team, { services: optional, files: { 'debug.env': 'DEBUG=1\nTRACE=hush' } })
+  assert.deepEqual(convert(team, { services: optional }).warnings, [
+    'debug.env is missing here, so these variables keep the values of the running release: DEBUG, TRACE. ' +
+      'To remove them, deploy with an empty debug.env',
+  ])
+  await deploy(team, { services: optional, files: { 'debug.env': '' } })
+  assert.deepEqual(envOf(team, 'web'), [])
+  assert.deepEqual(convert(team, { services: optional }).warnings, [])
+})
+
 test('after a rollback, a client without the env files keeps the values that run', async () => {
   const team = await startProduction()
   await team.scene.deploy(fromGit(team, withFiles({ '.env': 'KEY=rotated\nTAG=3' })))
