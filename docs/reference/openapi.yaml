@@ -5630,7 +5630,7 @@ components:
           type: array
           items:
             type: string
-          description: "Sentences about the result: a database that stays, migrations that have run, too few requests to evaluate."
+          description: "Sentences about the result: a database that stays, migrations that have run, a pause of the site."
         Changes:
           type: array
           items:
@@ -7344,6 +7344,11 @@ components:
         Project:
           description: That of the newest complete or running release that came from a client's directory.
           $ref: "#/components/schemas/ProjectTraits"
+        Sources:
+          description: The Compose files of the newest complete deployment.
+          type: array
+          items:
+            $ref: "#/components/schemas/ReleaseSource"
       required:
         - Specs
         - EarlierSpecs

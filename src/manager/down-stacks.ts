@@ -10,6 +10,7 @@ export function findDownStack(view: ReadView, service: Service | undefined): str
   if (service?.stop?.isDown !== true || !staysStopped(service)) return undefined
   const stack = stackOf(service.spec?.annotations?.labels)
   const runs = (each: Service): boolean =>
-    !staysStopped(each) && [...view.tasks({ serviceId: each.id })].some(({ status }) => status?.state === TaskState.RUNNING)
+    !staysStopped(each) &&
+    [...view.tasks({ serviceId: each.id })].some(({ status }) => status?.state === TaskState.RUNNING)
   return listServices(view, stack).some(runs) ? undefined : stack
 }

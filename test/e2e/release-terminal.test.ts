@@ -75,7 +75,8 @@ test('a failed build shows its log before the verdict, and NO_COLOR removes all 
 test('a crash shows the rollback, the last lines of the task, and what a rollback of the data discards', async () => {
   using terminal = deploy(`CMD ${HOSTILE}; echo no database; exit 3`)
   const text = await readEnd(terminal, 1)
-  assert.match(text, /✘ Deploy shop_web[^]*✔ Roll back shop_web[^]*\| no database\n/)
+  assert.match(text, /✘ Deploy shop_web[^]*✔ Roll back shop_web/)
+  assert.match(text, /\| no database\n/)
   assert.match(
     text,
     /--data shop 1" takes it back to before release 3, and discards .*\n\nRelease 3 of shop has failed/,

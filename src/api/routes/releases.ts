@@ -11,7 +11,6 @@ import type { Mount } from '../../shared/api-types/containers.ts'
 import type { Release, ReleaseContent, StackSpecs, SentRelease } from '../../shared/api-types/releases.ts'
 import { failedPrecondition, invalidArgument, naming } from '../../shared/base/errors.ts'
 import { STACK_LABEL } from '../../shared/base/stack-labels.ts'
-import { listDataMounts } from '../../shared/service-spec/data-mounts.ts'
 import { clusterNetworks } from '../convert/networks.ts'
 import { serviceSpecToJson } from '../convert/services.ts'
 import { badRelease, desiredStackFromJson } from '../convert/releases.ts'
@@ -22,7 +21,6 @@ import { createRelease, findHostPaths, type HostDirectoryDeps } from './host-dir
 import { findEmptyData } from './empty-data.ts'
 import { readSharedNetwork, type SharedNetworkDeps } from './networks.ts'
 import { findOpenPorts } from './open-ports.ts'
-import { listPointWarnings } from './point-warnings.ts'
 import { pinAll, rethrowFor, type ReleaseImageDeps } from './release-images.ts'
 import { findSeedChanges, type SeedChangeDeps } from './seed-changes.ts'
 import { checkTaskSettings, type ServiceRouteDeps } from './services.ts'
@@ -93,6 +91,7 @@ export async function readSpecs(
   const { VariableUsage, KeptEnvFiles } = effective[0] ?? {}
   const { Commit } = kept.find((each) => each.State === 'complete' && each.Commit !== undefined) ?? {}
   const { Project } = effective.find((content) => content.Project) ?? {}
+  const deployed = contents[kept.findIndex(({ State, Origin }) => State === 'complete' && Origin === 'deploy')]
   const names = [...new Set(volumes.flatMap(({ volume }) => (volume?.removing === false ? volume.name : [])))]
   const completed = contents
     .filter((_content, index) => kept[index]?.State === 'complete')
@@ -108,6 +107,7 @@ export async function readSpecs(
     ...(KeptEnvFiles && { KeptEnvFiles }),
     ...(Commit !== undefined && { Commit }),
     ...(Project && { Project }),
+    ...(deployed && { Sources: deployed.Sources }),
     Volumes: names,
     FilledVolumes: names.filter((name) => used.has(name)),
     FeatureLevel: releases.featureLevel ?? 0,
@@ -245,9 +245,7 @@ async function readDesiredStack(ctx: ReleaseCaller, deps: ReleaseRouteDeps, stac
   const dataWarnings = await runDataChecks(ctx, deps, sent.DataChecks)
   const value = { ...desired, services, builds, networks }
   const emptyData = await findEmptyData(deps, stack, value, ctx.signal)
-  const hasMounts = services.some(({ spec }) => listDataMounts(spec?.task).length > 0)
-  const ofPoints = hasMounts ? await listPointWarnings(deps, stack, ctx.signal) : []
-  return { desired: value, emptyData, ...lookups, warnings: [...warnings, ...dataWarnings, ...ofPoints] }
+  return { desired: value, emptyData, ...lookups, warnings: [...warnings, ...dataWarnings] }
 }
 
 /** The newest release that has built a service decides. @param contents the newest first */

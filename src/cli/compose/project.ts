@@ -34,7 +34,7 @@ export interface Project {
   readonly source: ProjectSource
 }
 
-/** What a command does to the stack. `use` reads it, works in it or makes a release, and `interrupt` stops processes. */
+/** What a command does to the stack: `interrupt` stops processes, and `use` is anything else. */
 export type Intent = 'use' | 'interrupt'
 
 export interface OpenedProject extends Project {

@@ -73,7 +73,7 @@ export async function printMessages(
   format: (line: LogLineJson) => string,
   onSearched?: () => Promise<unknown>,
 ): Promise<number> {
-  let status = 0
+  const warnings = new Set<string>()
   let isComplete = false
   for await (const { Lines = [], Missing, Searched, error } of messages) {
     if (error !== undefined) throw unavailable('search-failed', error)
@@ -83,13 +83,13 @@ export async function printMessages(
     if (Searched === true) await onSearched?.()
     isComplete ||= Searched === true
     if (Missing === undefined) continue
-    cli.stderr.write(
-      toOutputText(cli.stderr, `warning: lines of node ${Missing.Node} are missing: ${Missing.Reason}\n`),
-    )
-    status = 1
+    // Each task of a lost node gives the same reason.
+    const warning = `warning: lines of node ${Missing.Node} are missing: ${Missing.Reason}\n`
+    if (!warnings.has(warning)) cli.stderr.write(toOutputText(cli.stderr, warning))
+    warnings.add(warning)
   }
   if (!isComplete) throw unavailable('search-failed', 'the search has ended early')
-  return status
+  return warnings.size > 0 ? 1 : 0
 }
 
 function formatPrefix(line: LogLineJson, options: OptionValues): string {

@@ -19,6 +19,8 @@ interface Following {
   readonly quiet: boolean
   /** How long the services may take to become ready. Builds and the watch do not count. 0, the default, is no limit. */
   readonly waitSeconds?: number
+  /** For a caller that must know afterwards which lines were shown. */
+  readonly crashes?: CrashLogs
 }
 
 const isStartingServices = ({ Steps }: Release): boolean =>
@@ -28,10 +30,10 @@ const isStartingServices = ({ Steps }: Release): boolean =>
  * Returns the release when it has ended.
  * @throws if the cluster does not respond for two minutes, or the user interrupts; conflict `action-incomplete`
  */
-export async function followRelease(cli: Cli, first: Release, { quiet, waitSeconds = 0 }: Following): Promise<Release> {
+export async function followRelease(cli: Cli, first: Release, following: Following): Promise<Release> {
+  const { quiet, waitSeconds = 0, crashes = new CrashLogs(cli) } = following
   const progress = quiet ? undefined : await createProgress(cli)
   const log = new BuildLog(cli)
-  const crashes = new CrashLogs(cli)
   let release = first
   let lastResponseMs = cli.now()
   let deadlineMs: number | undefined
@@ -133,16 +135,19 @@ export async function showRelease(cli: Cli, started: Release, options: OptionVal
     return 0
   }
   const waitSeconds = Number(options['waitTimeout'] ?? 0)
-  return report(cli, await followRelease(cli, started, { quiet, waitSeconds }), quiet)
+  const crashes = new CrashLogs(cli)
+  const ended = await followRelease(cli, started, { quiet, waitSeconds, crashes })
+  const hasShownLog = hasBuildFailed(ended) ? !quiet : crashes.hasShownLastLines(ended)
+  return report(cli, ended, hasShownLog)
 }
 
-async function report(cli: Cli, ended: Release, quiet: boolean): Promise<number> {
+/** @param hasShownLog the progress has shown the log of the failed build or task */
+async function report(cli: Cli, ended: Release, hasShownLog: boolean): Promise<number> {
   const isComplete = ended.State === 'complete'
   addToResult(cli, { Release: ended })
   if (!isComplete) addToResult(cli, { Error: { Code: ended.Cause?.Code ?? 'other', Message: describeEnd(ended) } })
   const output = isComplete ? cli.stdout : cli.stderr
-  // The progress has shown the log of the build.
-  const lastLines = !isComplete && (quiet || !hasBuildFailed(ended)) ? await formatLastLines(cli, ended) : ''
+  const lastLines = isComplete || hasShownLog ? '' : await formatLastLines(cli, ended)
   const reverted = listReverted(ended)
   const back = reverted.length === 0 ? [] : [`these services have rolled back by themselves: ${reverted.join(', ')}`]
   const notes = [...back, ...ended.Notes]

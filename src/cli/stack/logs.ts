@@ -47,7 +47,9 @@ export class CrashLogs {
   readonly #cli: Cli
   readonly #stopped = new AbortController()
   readonly #services = new Set<string>()
-  #unshown = ''
+  /** The lines that `takeNew` has returned, without their numbers. */
+  readonly #shownLines = new Set<string>()
+  #unshown: { readonly heading: string; readonly lines: readonly string[] }[] = []
 
   constructor(cli: Cli) {
     this.#cli = cli
@@ -60,9 +62,15 @@ export class CrashLogs {
       this.#services.add(Name)
       void this.#read(Name, Crash)
     }
-    const text = this.#unshown
-    this.#unshown = ''
-    return text
+    const crashes = this.#unshown
+    this.#unshown = []
+    for (const line of crashes.flatMap(({ lines }) => lines)) this.#shownLines.add(withoutNumbers(line))
+    return crashes.map(({ heading, lines }) => toLines([heading]) + quote(lines)).join('')
+  }
+
+  /** Returns true if the last lines of the release's failed task only repeat a crash that the user has seen. */
+  hasShownLastLines({ LastLines = [] }: Release): boolean {
+    return LastLines.length > 0 && LastLines.every((line) => this.#shownLines.has(withoutNumbers(line)))
   }
 
   stop(): void {
@@ -73,7 +81,7 @@ export class CrashLogs {
     const lines = await this.#readLastLines(service, TaskID).catch((error: unknown) => [
       `(its log cannot be read: ${messageOf(error)})`,
     ])
-    this.#unshown += toLines([`${service} has crashed: ${Error}`]) + quote(lines)
+    this.#unshown.push({ heading: `${service} has crashed: ${Error}`, lines })
   }
 
   async #readLastLines(service: string, task: string): Promise<readonly string[]> {
@@ -85,6 +93,9 @@ export class CrashLogs {
     return lines
   }
 }
+
+/** Each run of a crashing program logs other times and process ids. */
+const withoutNumbers = (line: string): string => line.replaceAll(/\d+/g, '').trim()
 
 export const quote = (lines: readonly string[]): string => lines.map((line) => `  | ${toTerminalLine(line)}\n`).join('')
 

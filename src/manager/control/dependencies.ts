@@ -77,7 +77,9 @@ export function checkPorts(view: ReadView, ports: readonly PortConfig[], service
       if (downStack === undefined)
         throw invalidArgument('port-in-use', problem, { facts, hint: 'publish another port' })
       const forRename = downStack === stack ? '. If you have renamed the service, add --prune instead' : ''
-      throw invalidArgument('port-in-use', `${problem}: ${describeReservation(downStack, 'port')}${forRename}`, { facts })
+      throw invalidArgument('port-in-use', `${problem}: ${describeReservation(downStack, 'port')}${forRename}`, {
+        facts,
+      })
     }
   }
 }

@@ -22,7 +22,7 @@ import {
   type TaskSpec,
   type UpdateStatus,
 } from '../../../proto/gen/objects.ts'
-import { failedPrecondition, notImplemented } from '../../shared/base/errors.ts'
+import { failedPrecondition, hasClass, notImplemented } from '../../shared/base/errors.ts'
 import { requireFieldLevels } from '../../shared/service-spec/index.ts'
 import { newClusterObjectId } from '../../shared/base/ids.ts'
 import { findIngress, needsIngress } from '../allocator/index.ts'
@@ -286,6 +286,26 @@ function checkLabels(view: WriteView, service: Service): readonly string[] {
   ]
   const ofBackups = checkBackupLabels(spec, cluster?.backup?.enabled ?? false)
   return [...checkAutomation(spec, cluster), ...ofVolumes, ...ofBackups]
+}
+
+/** Returns the warnings that a stored service would get again, even if an update changed nothing. */
+export function listLastingWarnings(view: ReadView, service: Service): readonly string[] {
+  const { spec } = service
+  if (spec === undefined) return []
+  const cluster = view.cluster()
+  try {
+    return [
+      ...checkAutomation(spec, cluster),
+      ...checkMountDrivers(view, service),
+      ...volumeWarnings(view, service),
+      ...checkBackupLabels(spec, cluster?.backup?.enabled ?? false),
+      ...portWarnings(view, service),
+    ]
+  } catch (error) {
+    // A spec that an earlier version has accepted must not block the update that repairs it.
+    if (hasClass(error, 'invalid-argument') || hasClass(error, 'failed-precondition')) return []
+    throw error
+  }
 }
 
 function requireIngress(view: ReadView, service: Service): void {

@@ -56,7 +56,9 @@ function describePace(view: ReadView, service: Service, tasks: readonly Task[]):
   const limit = findMoveLimit(service)
   if (service.jobStatus !== undefined || queued.length <= limit * FEW_TURNS) return []
   const name = nameOf(service)
-  return [`the replicas of ${name} to leave, ${limit} at a time; "essaim service update --update-parallelism N ${name}" changes that`]
+  return [
+    `the replicas of ${name} to leave, ${limit} at a time; "essaim service update --update-parallelism N ${name}" changes that`,
+  ]
 }
 
 function describeWait(view: ReadView, service: Service, tasks: readonly Task[], nowMs: number): string {

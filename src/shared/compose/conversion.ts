@@ -60,7 +60,12 @@ export interface Conversion {
   readonly wholeContexts: readonly string[] | undefined
   /** Records why the project cannot be deployed, and the edit that helps. The user gets all reasons together. */
   readonly refuse: (place: string, text: string) => void
-  /** Records a remark about how a key is written. For what happens to files, data or services, use `report`. */
+  /** Returns false if the previous deployment has had the same lines at this place, and so has remarked on them. */
+  readonly isNew: (place: string) => boolean
+  /**
+   * Records a remark about how a key is written, if that `isNew`. For what happens to files, data or services, use
+   * `report`.
+   */
   readonly warn: (place: string, text: string) => void
   /** Records what becomes of a path of the project. All paths with the same text share one line of the warnings. */
   readonly notePath: (text: string, path: string) => void

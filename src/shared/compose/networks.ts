@@ -37,7 +37,7 @@ const networkMode: Rewrite = (service, name, { refuse, warn }) => {
 }
 
 /** Other services reach a container by its `container_name`, and by the names that their `links` give it. */
-const otherNames: Rewrite = (service, name, { file, services, stack, running, report }) => {
+const otherNames: Rewrite = (service, name, { file, services, stack, running, report, isNew }) => {
   if (service.network_mode) return undefined
   const allLinks = [...services.values()].flatMap((other) => other.links ?? [])
   const linkAliases = allLinks.filter((link) => link.service === name).map(({ alias }) => alias)
@@ -56,11 +56,14 @@ const otherNames: Rewrite = (service, name, { file, services, stack, running, re
     const network = nameOf('networks', key, file.project.networks.get(key) ?? {}, stack).name
     const alias = aliases.find((each) => each === service.container_name)
     const resolving = [...added, ...(settings.aliases ?? []), service.hostname]
-    if (alias !== undefined && !resolving.includes(alias) && !NODE_NETWORKS.includes(network))
-      report(
-        { kind: 'unresolved-container-name', service: name, alias, network, key },
-        `services.${name}.container_name`,
-      )
+    const place = `services.${name}.container_name`
+    if (
+      alias !== undefined &&
+      !resolving.includes(alias) &&
+      !NODE_NETWORKS.includes(network) &&
+      isNew(`services.${name}`)
+    )
+      report({ kind: 'unresolved-container-name', service: name, alias, network, key }, place)
     if (added.length === 0) return settings
     return { ...settings, aliases: [...new Set([...(settings.aliases ?? []), ...added])] }
   })
@@ -107,7 +110,7 @@ export function toClusterNetworks(
     if (network.ipam?.options) warn(`${place}.ipam.options`, 'has no effect in a cluster')
     const current = existing.find(({ Name }) => Name === name)
     if (current?.Driver === 'bridge' && network.driver === 'bridge') {
-      report({ kind: 'kept-bridge' }, place)
+      if (conversion.isNew(place)) report({ kind: 'kept-bridge' }, place)
       return network
     }
     if ((network.driver ?? 'bridge') !== 'bridge') return network

@@ -153,7 +153,7 @@ function decideShipped(conversion: Conversion, mount: ProjectMount): Outcome {
   }
 }
 
-function decideFile({ notePath }: Conversion, mount: ProjectMount, start: Uint8Array): Outcome {
+function decideFile({ isNew, notePath }: Conversion, mount: ProjectMount, start: Uint8Array): Outcome {
   const { source } = mount
   const advice = 'keep the file in a directory, and mount that'
   if (isDataFile(mount.path, start))
@@ -161,7 +161,7 @@ function decideFile({ notePath }: Conversion, mount: ProjectMount, start: Uint8A
   if (mount.isReadOnly) return ship(mount, 'file')
   if (start.length === 0)
     return { refusal: `${source} is empty and writable; add :ro if it is only read, or ${advice}` }
-  notePath('these files travel with the release, and are always read-only', mount.name)
+  if (isNew(mount.place)) notePath('these files travel with the release, and are always read-only', mount.name)
   return ship(mount, 'file')
 }
 

@@ -32,6 +32,7 @@ import { locate } from './places.ts'
 import { toSteps } from './pre-start.ts'
 import { listCreatedHostPaths } from './project-mounts.ts'
 import { ProjectPaths, type ServicePaths } from './project-paths.ts'
+import { wasWrittenBefore } from './remarks.ts'
 import { applyRewrites, SERVICE_REWRITES } from './rewrites.ts'
 import { routes, warnOfOwnProxy } from './routes.ts'
 import { listUsedSecrets, toRunningService, type RunningService, type RunningStack } from './running.ts'
@@ -171,12 +172,18 @@ function createConversion(
     return renamed?.[0] ?? name.slice(stack.length + 1)
   }
   const sentence = (place: string, text: string): string => `${locate(file, place)}: ${place}: ${text}`
+  const runningByKey = new Map(current.map((service) => [keyOf(service.name), service]))
+  const services = selectEnabled(file.project, file.environment)
+  // Without its profile, a service has got no remarks.
+  const newPlaces = [...services.keys()].filter((key) => !runningByKey.has(key)).map((key) => `services.${key}.`)
+  const isNew = (place: string): boolean =>
+    newPlaces.some((prefix) => `${place}.`.startsWith(prefix)) || !wasWrittenBefore(file, place, running.sources ?? [])
   return {
     stack,
     file,
     keepsMissingFiles,
-    services: selectEnabled(file.project, file.environment),
-    running: new Map(current.map((service) => [keyOf(service.name), service])),
+    services,
+    running: runningByKey,
     earlier: running.earlierSpecs.map((spec) => toRunningService(spec, running)),
     volumes: running.volumes,
     filledVolumes: running.filledVolumes ?? running.volumes,
@@ -191,7 +198,10 @@ function createConversion(
     wholeContexts: running.wholeContexts,
     findEarlierDockerfile: input.findEarlierDockerfile ?? (() => undefined),
     refuse: (place, text) => void refusals.add(sentence(place, text)),
-    warn: (place, text) => void warnings.add(sentence(place, text)),
+    isNew,
+    warn(place, text) {
+      if (isNew(place)) warnings.add(sentence(place, text))
+    },
     notePath: (text, path) => void paths.set(text, new Set(paths.get(text)).add(path)),
     check: (place, Kind, Name) => void checks.set(Name, { Kind, Name, Place: `${locate(file, place)}: ${place}` }),
     report(effect, place) {

@@ -22,6 +22,8 @@ export interface RunningStack {
   /** All networks that the user sees. */
   readonly networks: readonly { readonly Id: string; readonly Name: string; readonly Driver: string }[]
   readonly variableUsage?: VariableUsage | undefined
+  /** See `StackSpecs.Sources`. */
+  readonly sources?: StackSpecs['Sources']
 }
 
 export const toRunningStack = ({
@@ -33,6 +35,7 @@ export const toRunningStack = ({
   Networks,
   WholeContexts,
   VariableUsage,
+  Sources,
 }: StackSpecs): RunningStack => ({
   specs: Specs,
   earlierSpecs: EarlierSpecs,
@@ -42,6 +45,7 @@ export const toRunningStack = ({
   networks: Networks,
   wholeContexts: WholeContexts,
   variableUsage: VariableUsage,
+  sources: Sources,
 })
 
 export const NOTHING_RUNS: RunningStack = {

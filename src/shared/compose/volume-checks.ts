@@ -14,7 +14,12 @@ export function checkVolumes(conversion: Conversion, name: string, { volumes = [
   }
 }
 
-function checkNamed({ stack, file, running, refuse, check }: Conversion, place: string, key: string, target: string): void {
+function checkNamed(
+  { stack, file, running, refuse, check }: Conversion,
+  place: string,
+  key: string,
+  target: string,
+): void {
   const declared = file.project.volumes.get(key) ?? {}
   const { name, external } = nameOf('volumes', key, declared, stack)
   if ([...running.values()].some(({ mounts }) => mounts.some(({ Source }) => Source === name))) return

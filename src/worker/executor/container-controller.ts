@@ -642,22 +642,20 @@ class ContainerController {
    * @throws if the container was removed
    */
   async #idForLogs({ follow }: LogOptions, signal: AbortSignal): Promise<string | undefined> {
-    const hadOne = this.#id !== undefined
     const container = await this.#inspectBriefly()
-    if (container === undefined && !hadOne) return undefined
-    const { Id: id } = container ?? (await this.#existing())
+    // If a prune has removed the container, its lines are in the node's archive.
+    if (container === undefined) return undefined
     // The engine treats the log of a stopped container as complete. So `logs --follow` waits until the container has
     // started, or will not start.
     if (
       follow &&
-      container !== undefined &&
       !hasStarted(container) &&
       container.State.Error === '' &&
       this.#task().desiredState <= TaskState.COMPLETE
     ) {
       await whenSettled(untilAborted(this.#startSettled.promise, signal))
     }
-    return id
+    return container.Id
   }
 
   /** Subscribes to health events. Call this before reading the state, so that no change is missed. */

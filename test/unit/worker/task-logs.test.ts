@@ -90,12 +90,12 @@ test('following ends when the start fails, the task is removed or the client dis
   assert.deepEqual(await left, [])
 })
 
-test('a task that never had a container has an empty log; a removed container is an error', async () => {
+test('a task has an empty log before it has a container, and after a prune has removed that', async () => {
   const container = { there: false, started: false }
   const controller = containerController(engineWith(container), () => TASK)
   assert.deepEqual(await read(controller.logs({ ...FOLLOW, follow: false }, never)), [])
   Object.assign(container, { there: true, started: true })
   assert.deepEqual(await read(controller.logs({ ...FOLLOW, follow: false }, never)), ['hello\n'])
   container.there = false
-  await assert.rejects(read(controller.logs({ ...FOLLOW, follow: false }, never)), /No such container: c/)
+  assert.deepEqual(await read(controller.logs(FOLLOW, never)), [])
 })

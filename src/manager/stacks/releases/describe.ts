@@ -74,7 +74,7 @@ export function toReleaseJson(view: ReadView, release: Release, showsValues: boo
     ...(lostImages.length > 0 && { LostImages: lostImages }),
     ...(URLs.length > 0 && { URLs }),
     ...(Ports.length > 0 && { Ports }),
-    Notes: [...release.notes, ...(isLive ? noteUnservedRoutes(view, release.stack) : [])],
+    Notes: [...release.notes, ...(isLive ? noteUnservedRoutes(view, release) : [])],
     Changes: showsValues ? changes : changes.map(withoutValues),
     Steps: release.steps.map((step) => {
       const Progress = describeProgress(view, release, step, showsValues)

@@ -41,6 +41,13 @@ export const ProjectTraits = z.object({
 })
 export type ProjectTraits = Infer<typeof ProjectTraits>
 
+export const ReleaseSource = z.object({
+  /** The path below the project's directory. */
+  Name: TEXT,
+  Text: TEXT,
+})
+export type ReleaseSource = Infer<typeof ReleaseSource>
+
 /** What a client has to know about a stack to turn a Compose file into a release. */
 export const StackSpecs = z.object({
   /** Those of the stack's services; none for a new stack. */
@@ -64,6 +71,8 @@ export const StackSpecs = z.object({
   Commit: z.optional(TEXT),
   /** That of the newest complete or running release that came from a client's directory. */
   Project: z.optional(ProjectTraits),
+  /** The Compose files of the newest complete deployment. */
+  Sources: z.optional(z.array(ReleaseSource)),
 })
 export type StackSpecs = Infer<typeof StackSpecs>
 
@@ -242,13 +251,6 @@ export const ReleaseFile = z.object({
   Driver: z.optional(JSON_OBJECT),
 })
 export type ReleaseFile = Infer<typeof ReleaseFile>
-
-export const ReleaseSource = z.object({
-  /** The path below the project's directory. */
-  Name: TEXT,
-  Text: TEXT,
-})
-export type ReleaseSource = Infer<typeof ReleaseSource>
 
 /** What must be true of the nodes, or a service would start without data that its author expects. */
 export const DataCheck = z.object({
@@ -500,7 +502,7 @@ export const Release = z.object({
   URLs: z.optional(TEXTS),
   /** Its published TCP ports, under the same conditions. */
   Ports: z.optional(z.array(ReleasePort)),
-  /** Sentences about the result: a database that stays, migrations that have run, too few requests to evaluate. */
+  /** Sentences about the result: a database that stays, migrations that have run, a pause of the site. */
   Notes: TEXTS,
   Changes: z.array(ReleaseChange),
   /** In their order. A rollback adds steps. */

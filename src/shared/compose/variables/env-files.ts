@@ -159,10 +159,12 @@ export class EnvFiles {
       if (withheld.length === 0) return []
       return [{ kind: 'withheld-variables', variablesOf, envFile: file.name, names: withheld }]
     })
-    const ofKept = [...Map.groupBy(this.kept, ({ name }) => name)].flatMap(([envFile, files]): readonly ReleaseEffect[] => {
-      const names = [...new Set(files.flatMap(({ lines }) => lines.map(({ Name }) => Name)))]
-      return names.length === 0 ? [] : [{ kind: 'kept-env-file', envFile, names }]
-    })
+    const ofKept = [...Map.groupBy(this.kept, ({ name }) => name)].flatMap(
+      ([envFile, files]): readonly ReleaseEffect[] => {
+        const names = [...new Set(files.flatMap(({ lines }) => lines.map(({ Name }) => Name)))]
+        return names.length === 0 ? [] : [{ kind: 'kept-env-file', envFile, names }]
+      },
+    )
     return [...ofKept, ...ofFiles, ...listUnusedEffects(this.usage, keys, variablesOf)]
   }
 }

@@ -15,8 +15,6 @@ import {
   Volume,
   VolumeOperation,
 } from '../../../../proto/gen/objects.ts'
-import type { DataCheckDeps } from '../../../../src/api/routes/data-checks.ts'
-import { listPointWarnings } from '../../../../src/api/routes/point-warnings.ts'
 import { DiskCollection } from '../../../../src/daemon/disk/collection.ts'
 import { diskSpaceSync } from '../../../../src/shared/base/disk-reserve.ts'
 import type { CaptureComponents } from '../../../../src/data/backup/capture.ts'
@@ -583,20 +581,14 @@ test('a manual point outlasts the points that follow it', async () => {
   assert.deepEqual(listIds(), ['mine', 'r2', 'r3', 'r4'])
 })
 
-test('the plan of a stack names its volumes that are too busy or too large for periodic points', async () => {
+test('a node reports the volumes that are too busy or too large for periodic points', async () => {
   for (const name of ['db', 'videos']) await create(name, name, 'shop')
-  const deps = {
-    control: { listVolumes: async () => ({ volumes: [...assigned.values()].map((volume) => ({ volume })) }) },
-    peers: { askAll: async () => [{ nodeId: 'node', reply: points.periodic.listCoverage() }] },
-  } as unknown as DataCheckDeps
-  assert.deepEqual(await listPointWarnings(deps, 'shop', signal), [])
+  const listObstacles = () => points.periodic.listCoverage().flatMap(({ obstacle }) => obstacle ?? [])
+  assert.deepEqual(listObstacles(), [])
   assign('videos', { sizeBytes: 21e9 })
   isTooBusy = () => true
   await passMinutes(6)
-  const [busy, large] = await listPointWarnings(deps, 'shop', signal)
-  assert.match(busy!, /^volume db gets fewer restore points.*"replicated"/)
-  assert.match(large!, /^volume videos is too large.*"replicated"/)
-  assert.deepEqual(await listPointWarnings(deps, 'blog', signal), [])
+  assert.deepEqual(listObstacles().sort(), ['too-busy', 'too-large'])
 })
 
 test('a copy on btrfs shares its blocks with the original', async () => {

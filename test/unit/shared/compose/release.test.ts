@@ -424,6 +424,20 @@ test('a volume that binds a directory of the project is refused with a mount tha
   }
 })
 
+test('a remark about a key is made once, and again only if its lines or its service are new', () => {
+  const project = (...lines: readonly string[]): string =>
+    ['services:', '  web:', '    cpu_shares: 2', '    volumes: ["./nginx.conf:/a"]', ...lines, ''].join('\n')
+  const first = project('    image: app:1')
+  const deployed = release(first)
+  const running = { ...after(deployed), sources: deployed.request.Sources }
+  const warningsOf = (text: string, stack = running): string => release(text, { running: stack }).warnings.join('\n')
+  assert.match(deployed.warnings.join('\n'), /^.*cpu_shares: has no effect.*\nthese files travel.*$/)
+  assert.equal(warningsOf(first), '')
+  assert.equal(warningsOf(`# A comment moves all lines.\n${project('    image: app:2')}`), '')
+  assert.match(warningsOf(first.replace('shares: 2', 'shares: 20')), /^.*web\.cpu_shares: has no effect.*$/)
+  assert.match(warningsOf(first, { ...running, specs: [] }), /cpu_shares/)
+})
+
 test('a new directory does not get the volume of another one with a similar name', () => {
   const first = 'volumes: ["./db-data:/a"]'
   const both = web(first, '  b: { image: b, volumes: ["./db/data:/b"] }')

@@ -1,11 +1,12 @@
 /** Finds the addresses at which visitors reach a stack. Pure. */
-import { PortProtocol, TaskState, type Service } from '../../../../../proto/gen/objects.ts'
+import { PortProtocol, TaskState, type Release, type Service } from '../../../../../proto/gen/objects.ts'
 import { joinHostPort } from '../../../../shared/base/host-port.ts'
 import type { ReleasePort } from '../../../../shared/api-types/releases.ts'
 import { hostsOf, sourcesOfServices, wantsRoutes } from '../../../../shared/http-routes/index.ts'
 import { hasRoutes, importedServices, toHttpServices } from '../../../http-services.ts'
 import type { ReadView } from '../../../store/index.ts'
 import { listServices } from '../../../stack-index.ts'
+import { contentOf, isVerified, listReleases } from './records.ts'
 
 /** `essaim http ls` shows the URLs beyond this limit. */
 const MAX_URLS = 10
@@ -53,11 +54,14 @@ function listPortsOf(view: ReadView, { id, spec, endpoint }: Service): readonly 
   })
 }
 
-/** Returns a note if the stack has routes, and the cluster does not serve them. */
-export function noteUnservedRoutes(view: ReadView, stack: string): readonly string[] {
+/** Returns a note if the release has brought the stack's first routes, and the cluster does not serve them. */
+export function noteUnservedRoutes(view: ReadView, { stack, number }: Release): readonly string[] {
   if (view.cluster()?.http?.enabled === true) return []
-  const isRouted = listServices(view, stack).some(({ spec }) => wantsRoutes(spec?.annotations?.labels ?? {}))
-  return isRouted ? ['the HTTP ingress is off; to serve the routes, run "essaim http enable --email ADDRESS"'] : []
+  const isRouted = ({ spec }: Pick<Service, 'spec'>): boolean => wantsRoutes(spec?.annotations?.labels ?? {})
+  const previous = listReleases(view, stack).find((release) => release.number < number && isVerified(release))
+  const hadRoutes = previous !== undefined && contentOf(view, previous).services.some(isRouted)
+  if (hadRoutes || !listServices(view, stack).some(isRouted)) return []
+  return ['the HTTP ingress is off; to serve the routes, run "essaim http enable --email ADDRESS"']
 }
 
 const formatPort = (port: number, usual: number): string => (port === usual ? '' : `:${port}`)

@@ -9,6 +9,7 @@ import type { WriteView } from '../../../store/index.ts'
 import { OverlapBudget } from '../../../task-rules/overlap-budget.ts'
 import type { VariableRecord } from '../model/variable-record.ts'
 import { actorOf, type Writer } from '../model/writes.ts'
+import { wasLeftover, type Leftover } from './mentioned.ts'
 
 /**
  * A write that restarts no task, such as creating a secret. It is made when the release is stored.
@@ -83,7 +84,8 @@ export class Draft {
   }
 
   /** Reports an object of the stack that the Compose file no longer has. Only a deployment reads that file. */
-  reportLeftover(type: string, name: string): void {
-    if (this.kind === 'desired') this.report({ kind: 'leftover', type, name })
+  reportLeftover(leftover: Leftover): void {
+    if (this.kind !== 'desired' || wasLeftover(this.writer, leftover)) return
+    this.report({ kind: 'leftover', type: leftover.type, name: leftover.name })
   }
 }

@@ -206,7 +206,7 @@ export function planUnusedFiles(draft: Draft, files: ChosenFiles, prunes: boolea
       const isOldVersion = files[kind].has(baseNameOf(file))
       // The services that a partial release omits may need the other files.
       if (!isOldVersion && draft.isPartial) continue
-      if (!isOldVersion && !prunes) draft.reportLeftover(kind, Name)
+      if (!isOldVersion && !prunes) draft.reportLeftover({ type: kind, id: file.id, name: Name })
       else if (!isFileNeeded(view, stack, { kind, id: file.id })) {
         draft.obsolete.push({ kind, id: file.id })
         // Removing an old version is only cleanup, so the plan does not list it as a change.

@@ -10,6 +10,7 @@ import { addNetwork, withEncryption } from '../../../control/networks.ts'
 import { find } from '../../../control/references.ts'
 import { listOwned } from '../../../stack-index.ts'
 import type { Draft } from './draft.ts'
+import { hasSameSources } from './mentioned.ts'
 import { stackOfSpec } from '../model/records.ts'
 import { actorOf } from '../model/writes.ts'
 
@@ -26,7 +27,8 @@ export function planNetworks(draft: Draft, desired: DesiredStack): void {
     const Name = nameOf({ spec })
     const found = view.byName('network', Name).find((each) => stackOfSpec(each.spec) === stack)
     if (found !== undefined) {
-      checkSettings(draft, withEncryption(view, spec), found)
+      if (!hasSameSources(draft.writer, desired.sources)) reportKeptLabels(draft, spec, found)
+      checkSettings(withEncryption(view, spec), found)
       continue
     }
     const id = newClusterObjectId(random)
@@ -47,7 +49,7 @@ export function planUnusedNetworks(draft: Draft, desired: DesiredStack): void {
     const Name = nameOf(network)
     if (stackOfSpec(network.spec) !== stack || names.includes(Name)) continue
     const isUsed = [...view.servicesUsing('network', network.id)].length > 0
-    if (!desired.prune) draft.reportLeftover('network', Name)
+    if (!desired.prune) draft.reportLeftover({ type: 'network', id: network.id, name: Name })
     else if (isUsed) draft.report({ kind: 'kept-network', network: Name })
     else {
       draft.obsolete.push({ kind: 'network', id: network.id })
@@ -70,11 +72,15 @@ function requireExternal({ writer }: Draft, name: string): void {
   }
 }
 
-function checkSettings(draft: Draft, desired: NetworkSpec, found: Network): void {
+function reportKeptLabels(draft: Draft, desired: NetworkSpec, found: Network): void {
   const name = nameOf(found)
   const { [OWNER_LABEL]: _, ...foundLabels } = found.spec?.annotations?.labels ?? {}
   const labels = mapDifferences('labels', desired.annotations?.labels ?? {}, foundLabels)
   if (labels.length > 0) draft.report({ kind: 'kept-network-labels', network: name, differences: labels })
+}
+
+function checkSettings(desired: NetworkSpec, found: Network): void {
+  const name = nameOf(found)
   const settings = [...listDifferences(desired, found), ...listIpamDifferences(desired, found)]
   if (settings.length === 0) return
   throw failedPrecondition(

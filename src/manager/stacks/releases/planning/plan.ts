@@ -171,6 +171,7 @@ function planChanges(draft: Draft, request: ReleaseRequest, desired: DesiredStac
 
   // After `planServices`, the view has the new services, and only `existing` has the old ones.
   const existing = listServices(view, stack)
+  const oldRouteWarnings = routeWarnings(view, ...existing.map(({ id }) => id))
   const hasNoWayBack = skipsRollback(draft, desired)
   const planned = planServices(draft, desired, files)
   const { builds } = planned
@@ -199,15 +200,17 @@ function planChanges(draft: Draft, request: ReleaseRequest, desired: DesiredStac
   draft.report(...listContainmentEffects(view, existing, services))
   if (!draft.isRollback) askAboutMistakes(draft, desired, existing, request.openPorts)
   draft.report(...listRouteEffects())
-  reportRouteWarnings(draft, steps)
+  reportRouteWarnings(draft, steps, oldRouteWarnings)
   return { ...planned, services, steps, points, skipsRollback: hasNoWayBack || undefined }
 }
 
-function reportRouteWarnings(draft: Draft, steps: readonly ReleaseStep[]): void {
+/** @param mentioned the warnings that applied before the release */
+function reportRouteWarnings(draft: Draft, steps: readonly ReleaseStep[], mentioned: readonly string[]): void {
   const { view, stack } = draft.writer
   const updates = steps.filter(({ kind }) => kind === StepKind.UPDATE)
   const serviceIds = updates.flatMap(({ name }) => findService(view, stack, name)?.id ?? [])
-  for (const text of routeWarnings(view, ...serviceIds)) draft.report({ kind: 'route-warning', text })
+  for (const text of routeWarnings(view, ...serviceIds))
+    if (!mentioned.includes(text)) draft.report({ kind: 'route-warning', text })
 }
 
 /** Applies the table of risks to the draft's effects, and returns what is shown and what is stored. */

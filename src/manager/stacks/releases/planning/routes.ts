@@ -15,7 +15,8 @@ const keyOf = ({ services }: RouteConflict): string => services.map(({ name, rul
 
 /**
  * Records the current route conflicts. They cause only warnings, so that an affected stack can still be deployed.
- * @returns a function to call after the changes. It returns an effect for each conflict, old or new
+ * @returns a function to call after the changes. It returns an effect for each new conflict, and for each old one
+ * in which the stack may lose requests
  */
 export function watchRoutes(writer: Writer): () => readonly ReleaseEffect[] {
   const { view, stack } = writer
@@ -29,7 +30,8 @@ function toEffect(writer: Writer, { services }: RouteConflict, existedBefore: bo
   const other = services.find((each) => each !== own)
   if (own === undefined || other === undefined || own.hasLost) return undefined
   const rival = maySee(actorOf(writer).user, other.stack) ? other.name : undefined
-  if (other.hasLost) return { kind: 'taken-host', service: own.name, host: other.host, rival }
+  if (other.hasLost)
+    return existedBefore ? undefined : { kind: 'taken-host', service: own.name, host: other.host, rival }
 
   const downStack = rival === undefined ? undefined : findDownStack(writer.view, writer.view.get('service', other.id))
   const competition = { service: own.name, rule: own.rule, rival, downStack, label: SHARED_ROUTE_LABEL }

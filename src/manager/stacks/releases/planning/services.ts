@@ -10,6 +10,7 @@ import { naming } from '../../../../shared/base/errors.ts'
 import { planBuilds, provenImages, withImages } from '../../images/index.ts'
 import { hasRoutes } from '../../../http-services.ts'
 import { isSameEndpoint, isSameService, isSameTask } from '../../../task-rules/same-spec.ts'
+import { listLastingWarnings } from '../../../control/services.ts'
 import { hasFinished, listEndedServers } from '../../../task-rules/ended.ts'
 import { staysFinished } from '../../../task-rules/exit-marks.ts'
 import { mayFinish } from '../../../task-rules/servers.ts'
@@ -90,7 +91,7 @@ export function planServices(draft: Draft, desired: DesiredStack, files: ChosenF
   const restarted = written.filter(({ startsTasks }) => startsTasks).map(({ entry }) => entry.name)
   askAboutUsedServices(draft, order.removedBeforeWatch, [...restarted, ...pruned.map(nameOf)])
   for (const service of notInFile) {
-    if (!desired.prune) draft.reportLeftover('service', nameOf(service))
+    if (!desired.prune) draft.reportLeftover({ type: 'service', id: service.id, name: nameOf(service) })
     else if (!order.predecessors.includes(service)) remove(draft, service)
   }
 
@@ -229,6 +230,7 @@ function tryOne(draft: Draft, sent: DesiredService, images: readonly string[]): 
   const traits = readTraits(view, current)
   if (draft.untouched.has(sent.name) && current?.spec)
     return { ...UNCHANGED, current, entry: { ...sent, ...traits, spec: current.spec } }
+  const mentioned = current ? listLastingWarnings(view, current) : []
   const { service, warnings } = deployService(draft.writer, { ...sent, spec: { ...sent.spec, task } }, images)
   // These specs come from stored templates, which a deployer may have written.
   const access = draft.kind === 'variables' ? findAdminsAccess(view, stack) : undefined
@@ -241,8 +243,9 @@ function tryOne(draft: Draft, sent: DesiredService, images: readonly string[]): 
     ...traits,
     wasDatabase: current !== undefined && runsDatabase(view, current),
   }
+  const newWarnings = warnings.filter((text) => !mentioned.includes(text))
   // These assume a service that keeps running, such as a second server on a volume.
-  if (sent.isCommand !== true) for (const text of warnings) draft.report({ kind: 'service-warning', text })
+  if (sent.isCommand !== true) for (const text of newWarnings) draft.report({ kind: 'service-warning', text })
   draft.report(...listChangedVolumes(current?.spec, entry.spec), ...checkPlacement(view, entry))
   if (draft.isRollback) keepFinished(view, service.id, entry)
   const outcome = toOutcome(draft, entry, current, view.get('service', service.id) ?? service)

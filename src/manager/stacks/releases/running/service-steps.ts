@@ -22,14 +22,14 @@ import { verifyPages } from '../verifying/pages.ts'
 import { notePause } from './pauses.ts'
 import { awaitPoints } from './point-steps.ts'
 import { startWhenReady, phaseOf } from './readiness.ts'
-import { hasEnded, isSameVersion } from '../model/records.ts'
+import { hasEnded, isSameVersion, listReleases } from '../model/records.ts'
 import { findStepWithoutTasks } from '../verifying/route-reports.ts'
 import { listEndedServers, listEndedTasks, runAgain, withStart } from '../../../task-rules/ended.ts'
 import { withRepeat } from '../../../task-rules/exit-marks.ts'
 import { isSameTask } from '../../../task-rules/same-spec.ts'
 import type { Run } from '../run.ts'
 import { type StepResult, CONTINUE, failed, WROTE } from '../step-result.ts'
-import { noteFewRequests, noteUnseenResponses, awaitsEvidence, verifyTraffic } from '../verifying/traffic.ts'
+import { noteFewErrors, awaitsEvidence, verifyTraffic } from '../verifying/traffic.ts'
 import { markUnverified } from '../model/unverified.ts'
 import { awaitUpgrade, commitUpgrade } from './upgrades.ts'
 import { amend, awaitNode, awaitPorts, chooseForceUpdate, deployService } from '../model/writes.ts'
@@ -121,7 +121,17 @@ function followUpdate(run: Run, step: ReleaseStep, service: Service): StepResult
 function noteFinish(run: Run, step: ReleaseStep, { completed, desired }: TaskCensus): void {
   if (step.hasFinished === true || completed < Math.max(1, desired)) return
   run.changeStep(step, { hasFinished: true })
+  if (isKnownToFinish(run, step.name)) return
   run.note(`${step.name} has exited with status 0, and stays ended; if it is a server, give it restart: always`)
+}
+
+/** After `down`, only the steps of earlier releases show that the service has finished before. */
+function isKnownToFinish(run: Run, name: string): boolean {
+  const earlier = listReleases(run.view, run.release.stack).filter(({ number }) => number < run.release.number)
+  const lastUpdate = earlier
+    .flatMap(({ steps }) => steps)
+    .find((step) => step.kind === StepKind.UPDATE && step.name === name)
+  return run.entryOf(name).hadFinished === true || lastUpdate?.hasFinished === true
 }
 
 function noteNodeless(run: Run, { name }: ReleaseStep, { nodeless, desired }: TaskCensus): void {
@@ -243,9 +253,7 @@ export function advanceWatch(run: Run, watch: ReleaseStep): StepResult {
   const unconfirmed = watched.flatMap(({ census }) => listUnconfirmed(run.view, census))
   askForConfirmation(run.view, unconfirmed)
   if (unconfirmed.length > 0) return CONTINUE
-  for (const { step, census } of watched) noteFewRequests(run, step, census)
-  const updated = watched.map(({ step }) => step.name).filter((name) => !run.creates(name))
-  if (updated.length > 0) noteUnseenResponses(run, updated)
+  for (const { step, census } of watched) noteFewErrors(run, step, census)
   run.end(watch)
   return CONTINUE
 }

@@ -6,7 +6,6 @@ import { nameOf } from '../../../../shared/access/index.ts'
 import { GIT_USER } from '../../../../shared/api-types/git.ts'
 import { isTrafficFailure, type ReleaseCause, type TrafficFailure } from '../../../../shared/causes/releases.ts'
 import { SKIP_TRAFFIC_CHECK } from '../../../../shared/releases/choices.ts'
-import { hasRoutes } from '../../../http-services.ts'
 import { findPhase, listWatchedRemovals, listWatchedUpdates } from '../../../release-stages.ts'
 import { listNeededServices } from '../../../task-rules/route-needs.ts'
 import { isSameTask } from '../../../task-rules/same-spec.ts'
@@ -170,42 +169,15 @@ function compareErrors(traffic: Traffic): TrafficFailure | undefined {
   }
 }
 
-/** Adds a note if the service had too few requests to verify its responses. */
-export function noteFewRequests(run: Run, step: ReleaseStep, census: Slots): void {
+/** Adds a note about server errors among requests that were too few to fail the release. */
+export function noteFewErrors(run: Run, step: ReleaseStep, census: Slots): void {
   const all = readTraffic(run, step, census)
   const own = all.filter(({ name }) => name === step.name)
   const relevant = own.length > 0 ? own : all
-  if (relevant.length === 0 || relevant.some(({ evaluated }) => sumResponses(evaluated).requests >= MIN_REQUESTS))
-    return
+  if (relevant.some(({ evaluated }) => sumResponses(evaluated).requests >= MIN_REQUESTS)) return
   const { errors, requests } = sumResponses(relevant.flatMap(({ evaluated }) => evaluated))
   if (errors > 0)
     run.note(`${errors} of ${requests} requests got a server error; see "essaim http errors ${run.release.stack}"`)
-  const checked = run.memory.pages.latest?.pages?.length ? 'its health and the home page were' : 'its health was'
-  run.note(
-    own.length > 0
-      ? `${step.name} got too few requests to evaluate its responses, so only ${checked} checked`
-      : `the stack's routes got too few requests to evaluate ${step.name}, so only ${checked} checked`,
-  )
-}
-
-/**
- * Adds a note if visitors reach an updated service through published ports, where no proxy sees the responses.
- *
- * @param updated the names of the updated services
- */
-export function noteUnseenResponses(run: Run, updated: readonly string[]): void {
-  const services = run.content.services.flatMap(({ name }) => run.serviceOf(name) ?? [])
-  const unrouted = services.filter((service) => !hasRoutes(service, run.view))
-  const published = unrouted.filter(({ endpoint }) => (endpoint?.ports.length ?? 0) > 0)
-  if (published.length > 0 && unrouted.length === services.length) {
-    run.note('the stack has no HTTP route, so only its health was checked, not the responses on its ports')
-    return
-  }
-  for (const service of published) {
-    const reached = [service, ...listNeededServices(run.view, service)].map(nameOf)
-    if (reached.some((name) => updated.includes(name)))
-      run.note(`${nameOf(service)} has no HTTP route, so the responses on its ports were not checked`)
-  }
 }
 
 function listNewTasks(step: ReleaseStep, { slots }: Slots): readonly Task[] {

@@ -302,23 +302,6 @@ test('a quiet site whose every request fails is watched until the verdict', asyn
     assert.equal(await release({ ...site, pagesPerSecond: 0.5 }, FAST, failing(100)), 'server-errors')
 })
 
-test('an update says that responses were not checked if its stack has only published ports', async () => {
-  const scene = await ReleaseScene.start()
-  const deploy = (image: string) => scene.deploy({ services: { proxy: { port: 80 }, app: { image } } })
-  assert.deepEqual((await deploy('app:1')).Notes, [])
-  assert.match((await deploy('app:2')).Notes.join(), /has no HTTP route, so only its health was checked/)
-})
-
-test('an update says that responses were not checked if only another service has a route', async () => {
-  const scene = await ReleaseScene.start()
-  await scene.enableHttp()
-  const deploy = (web: string, api: string) =>
-    scene.deploy({ services: { web: { host: 'shop.test', image: web }, api: { port: 8_080, image: api } } })
-  await deploy('app:1', 'app:1')
-  assert.doesNotMatch((await deploy('app:2', 'app:1')).Notes.join(), /no HTTP route/)
-  assert.match((await deploy('app:2', 'app:2')).Notes.join(), /shop_api has no HTTP route/)
-})
-
 test('a failure by responses names the flag with which the same release completes', async () => {
   const { scene, next, begun } = await begin(STEADY, FAST, failing(100))
   assert.match((await scene.end(begun)).Notes.join(), /repeat it with --skip-traffic-check/)

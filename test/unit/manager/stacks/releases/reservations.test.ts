@@ -3,7 +3,8 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ControlService } from '../../../../../proto/gen/control.ts'
 import { StackActionRequest } from '../../../../../proto/gen/stops.ts'
-import { ReleaseScene, type ServiceSketch } from '../../../../sim/release-scene.ts'
+import { START_STOPPED } from '../../../../../src/shared/releases/choices.ts'
+import { ReleaseScene, toRequest, type ServiceSketch } from '../../../../sim/release-scene.ts'
 
 async function startShop(web: ServiceSketch): Promise<ReleaseScene> {
   const scene = await ReleaseScene.start()
@@ -35,5 +36,6 @@ test('a renamed service learns that --prune gives it the port of its predecessor
   await down(scene)
   const services = { site: { port: 8_080 }, db: {} }
   await assert.rejects(scene.plan({ services }), /the stack shop is down.*add --prune instead$/)
-  assert.equal((await scene.deploy({ services, prune: true })).State, 'complete')
+  const pruning = { ...toRequest({ services, prune: true }), confirmed: [START_STOPPED] }
+  assert.equal((await scene.deploy(pruning)).State, 'complete')
 })

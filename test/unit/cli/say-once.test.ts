@@ -1,0 +1,43 @@
+/** The client prints the log of a crash, and a warning about missing lines, only once. */
+import assert from 'node:assert/strict'
+import { PassThrough, Readable } from 'node:stream'
+import { test } from 'node:test'
+import type { Cli } from '../../../src/cli/command.ts'
+import { printMessages } from '../../../src/cli/service/log-search.ts'
+import { showRelease } from '../../../src/cli/stack/follow.ts'
+import type { Release } from '../../../src/shared/api-types/releases.ts'
+
+function createCli(client: object = {}) {
+  const output = new PassThrough({ encoding: 'utf8' })
+  const streams = { stdout: output, stderr: output }
+  const cli = { ...streams, env: {}, now: () => 0, signal: new AbortController().signal, client: () => client }
+  return { cli: cli as unknown as Cli, read: () => output.read() as string }
+}
+
+/** Returns the output of a release whose service first crashes with one line, and at last with others. */
+async function showFailure(firstLine: string, LastLines: readonly string[]): Promise<string> {
+  const step = { Kind: 'update', Name: 'shop_web', State: 'running', Crash: { TaskID: 't', Error: 'it exited' } }
+  const running = { Stack: 'shop', Number: 1, State: 'running', Changes: [], Notes: [], Steps: [step] }
+  const { cli, read } = createCli({
+    lines: () => Readable.from([{ Lines: [{ Text: firstLine }] }]),
+    call: () => Promise.resolve({ ...running, State: 'failed', Error: 'it exited', LastLines }),
+  })
+  assert.equal(await showRelease(cli, running as unknown as Release, {}), 1)
+  return read()
+}
+
+test('a failed release does not repeat the lines of a crash that differ only in their times', async () => {
+  const output = await showFailure('10:00:01 no license', ['10:00:01 no license', '10:00:42 no license'])
+  assert.equal(output.match(/no license/g)?.length, 1)
+})
+
+test('a failed release shows the last lines if they have another error than the first crash', async () => {
+  assert.match(await showFailure('no database', ['no database', 'no license']), /last lines[^]*\| no license/)
+})
+
+test('logs warns once about a node whose tasks all give the same reason', async () => {
+  const { cli, read } = createCli()
+  const missing = { Missing: { NodeID: 'n', Node: 'w1', Reason: 'the node is not available' } }
+  assert.equal(await printMessages(cli, Readable.from([{ Searched: true }, missing, missing]), () => ''), 1)
+  assert.equal(read(), 'warning: lines of node w1 are missing: the node is not available\n')
+})
