@@ -1,4 +1,5 @@
 /** Places in the manager at which tests inject an error for one object. See injected-errors.ts. */
+import { join } from 'node:path'
 import type { InjectionPoint } from './injected-errors.ts'
 
 export interface ManagerErrorPoint extends InjectionPoint {
@@ -17,7 +18,7 @@ const at = (
   object: string,
   part: string,
   of: ManagerErrorPoint['of'] = 'service',
-): ManagerErrorPoint => ({ file: `src/manager/${file}`, after: bodyOf(name), object, part, of })
+): ManagerErrorPoint => ({ file: join('src/manager', file), after: bodyOf(name), object, part, of })
 
 const ORCHESTRATOR = 'replicated-orchestrator loop'
 
@@ -40,6 +41,7 @@ export const MANAGER_ERROR_POINTS = {
   // The task has taken its addresses by then.
   'allocating a task': at('allocator/tasks.ts', 'allocated', 'task.serviceId', 'allocator loop'),
   'allocating a service': at('allocator/services.ts', 'allocateService', 'service.id', 'allocator loop'),
+  'looking for taken ports': at('published-ports.ts', 'listAwaitedPorts', 'service.id', 'allocator loop'),
   'checking a status': at('dispatcher/reports.ts', 'bounded', 'task.serviceId', 'checking of statuses'),
   'writing a status': at('dispatcher/leader/writes.ts', 'mergeStatus', 'task.serviceId', 'writing of statuses'),
   'assigning a task': at('dispatcher/assignments/node-feed.ts', 'setTask', 'task?.serviceId', 'assignments'),
@@ -61,6 +63,7 @@ export const SPECIAL_ERROR_POINTS = {
   ),
   'binding a task to its data': at('volumes/binding.ts', 'bindingOf', 'task.serviceId', 'scheduler loop'),
   'looking for an earlier database': at('volumes/places.ts', 'findEarlierDatabase', 'task.serviceId', 'scheduler loop'),
+  'applying a task on its node': at('../worker/tasks/task-set.ts', '#apply', 'task.serviceId', 'task runner'),
   'recording addresses': at('allocator/follow.ts', '#setService', 'service.id', 'allocator loop'),
   'an index': at('store/indexes.ts', 'serviceReferences', 'service.spec?.annotations?.name', 'indexes of the store'),
   'all routes': at('http-services.ts', 'httpListeners', "'all'", 'assignments of routes'),

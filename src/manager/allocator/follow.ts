@@ -3,7 +3,6 @@ import { isDeepStrictEqual } from 'node:util'
 import { TaskState, type Network, type Node, type Service, type Task } from '../../../proto/gen/objects.ts'
 import { loginHostsOf } from '../http-services.ts'
 import { listKeptAddresses } from '../identity/index.ts'
-import { listAwaitedPorts } from '../published-ports.ts'
 import type { Change, ReadView } from '../store/contract.ts'
 import { Allocations, holdingsOf, type AllocationOwner } from './allocations.ts'
 import { Ordinals } from './nodes.ts'
@@ -34,7 +33,7 @@ export class Follower {
   readonly #serviceIds = new Set<string>()
   readonly #servicesWithSlots = new Set<string>()
   /** Services that wait for a port that another service has. */
-  readonly #servicesAwaitingPorts = new Set<string>()
+  readonly awaitingPorts = new Set<string>()
   /** Tasks marked as ORPHANED, by node. Their addresses become free when the node is removed. */
   readonly #orphans = new Map<string, Set<string>>()
 
@@ -180,8 +179,6 @@ export class Follower {
   }
 
   #setService(service: Service, previous?: Service): void {
-    if (listAwaitedPorts(service).length > 0) this.#servicesAwaitingPorts.add(service.id)
-    else this.#servicesAwaitingPorts.delete(service.id)
     if (previous && !isDeepStrictEqual(previous.endpoint?.ports, service.endpoint?.ports)) this.#retryPorts()
     const addresses = [...(service.endpoint?.virtualIps ?? []), ...listKeptAddresses(service)]
     this.#freed(this.allocations.hold(`service:${service.id}`, addresses))
@@ -197,7 +194,7 @@ export class Follower {
     this.#servicesWithSlots.delete(service.id)
     this.serviceErrors.delete(service.id)
     this.plugins.cancel(`service:${service.id}`)
-    this.#servicesAwaitingPorts.delete(service.id)
+    this.awaitingPorts.delete(service.id)
     this.#retryPorts()
     this.#freed(this.allocations.hold(`service:${service.id}`, []))
     this.#unblock(service.id, Number.POSITIVE_INFINITY)
@@ -246,7 +243,7 @@ export class Follower {
 
   /** Retries the services that wait for a particular port, and those that have found none to choose. */
   #retryPorts(): void {
-    for (const serviceId of this.#servicesAwaitingPorts) this.services.add(serviceId)
+    for (const serviceId of this.awaitingPorts) this.services.add(serviceId)
     this.#retryServices()
   }
 

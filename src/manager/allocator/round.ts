@@ -1,6 +1,7 @@
 /** Allocates and writes one object within a store transaction. */
 import { StoredTaskCause, TaskState, type Service, type Task } from '../../../proto/gen/objects.ts'
 import { keepsIdentity } from '../identity/index.ts'
+import { listAwaitedPorts } from '../published-ports.ts'
 import type { ReadView, WriteView } from '../store/contract.ts'
 import type { Follower } from './follow.ts'
 import { allocateNetwork, isAllocated } from './networks.ts'
@@ -33,6 +34,8 @@ export function writeService(view: WriteView, id: string, follower: Follower, is
   const service = view.get('service', id)
   if (service === undefined) return
   if (hasSlots(service)) follower.slots.add(id)
+  if (listAwaitedPorts(service).length > 0) follower.awaitingPorts.add(id)
+  else follower.awaitingPorts.delete(id)
   const outcome = allocateService(service, view, follower.allocations, isLogin)
   if (outcome.kind === 'failed') {
     follower.failService(id, outcome.reason)

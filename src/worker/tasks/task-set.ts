@@ -1,5 +1,5 @@
 /** Manages the runners of all tasks on this node. */
-import { TaskState, type Task, type TaskStatus } from '../../../proto/gen/objects.ts'
+import { TaskState, TaskStatus, type Task } from '../../../proto/gen/objects.ts'
 import { Bulkhead } from '../../shared/base/bulkhead.ts'
 import type { Timer } from '../../shared/base/clock.ts'
 import { messageOf } from '../../shared/base/errors.ts'
@@ -15,7 +15,7 @@ export class TaskSet {
   readonly #components: RunnerComponents
   readonly #executor: Executor
   readonly #runners = new Map<string, TaskRunner>()
-  readonly #removals = new Map<string, Promise<void>>()
+  readonly #removals = new Map<string, Promise<unknown>>()
   /** Tasks whose containers could not be removed yet. */
   readonly #retries = new Map<string, Timer>()
   /** The newest versions of the tasks for which `put` has failed. Their containers stay as they are. */
@@ -59,7 +59,21 @@ export class TaskSet {
     } catch (error) {
       this.#unapplied.set(task.id, { task, kept: status })
       this.#bulkhead.fail({ type: 'task', id: task.id }, error)
+      if (task.desiredState === TaskState.REMOVE) this.#withdraw(task.id)
     }
+  }
+
+  /** Ends a removed task without its runner's help. Otherwise a bug would keep its container running for ever. */
+  #withdraw(taskId: string): void {
+    if (this.#removals.has(taskId)) return
+    const runner = this.#runners.get(taskId)
+    this.#runners.delete(taskId)
+    const removal = (runner?.remove() ?? this.#removeContainers(taskId)).then((isRemoved) => {
+      if (!isRemoved) return
+      const status = { state: TaskState.SHUTDOWN, message: 'shutdown', timestampMs: this.#components.clock.wallMs() }
+      this.#components.report(taskId, TaskStatus.create(status))
+    })
+    this.#track(taskId, removal)
   }
 
   #retry(taskId: string): void {
@@ -97,7 +111,7 @@ export class TaskSet {
     this.#track(taskId, removal)
   }
 
-  #track(taskId: string, removal: Promise<void>): void {
+  #track(taskId: string, removal: Promise<unknown>): void {
     this.#removals.set(
       taskId,
       removal.finally(() => this.#removals.delete(taskId)),
@@ -117,14 +131,17 @@ export class TaskSet {
     if (this.#running && !isAssigned && !this.#removals.has(taskId)) await this.#removeContainers(taskId)
   }
 
-  async #removeContainers(taskId: string): Promise<void> {
+  /** Returns false if that has failed, and will be tried again. */
+  async #removeContainers(taskId: string): Promise<boolean> {
     try {
       await this.#executor.removeLeftover(taskId)
       this.#bulkhead.forget(taskId)
+      return true
     } catch (error) {
       if (this.#running && isBug(error)) this.#bulkhead.fail({ type: 'task', id: taskId }, error)
       this.#components.logger.warn({ taskId, error: messageOf(error) }, 'cannot remove the leftovers of an old task')
       this.#retryLater(taskId)
+      return false
     }
   }
 

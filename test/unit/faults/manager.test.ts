@@ -111,6 +111,17 @@ for (const name of ['authorising a start', 'binding a task to its data', 'lookin
   })
 }
 
+test('a service can be removed while its nodes cannot apply any change of its tasks', async () => {
+  using _ = expectFaults()
+  const scene = await FaultScene.open()
+  const serviceId = scene.idOf('service')
+  using _error = inject('applying a task on its node', serviceId)
+  await scene.remove('victim_web')
+  await scene.run(RECOVERY_MS)
+  assert.deepEqual(scene.running('victim_web'), [])
+  assert.deepEqual([...scene.view.tasks({ serviceId })], [])
+})
+
 test('the retries of a task whose allocation fails do not use up the addresses of its network', async () => {
   using _ = expectFaults()
   const scene = await FaultScene.open()
