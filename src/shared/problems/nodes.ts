@@ -62,7 +62,7 @@ function describeRemoval(reference: string, onlyCopies: readonly string[]): stri
   if (onlyCopies.length === 0) return `"essaim node rm ${reference}"`
   const named = onlyCopies.slice(0, MAX_NAMED_VOLUMES).join(', ')
   const others = onlyCopies.length > MAX_NAMED_VOLUMES ? ` and ${onlyCopies.length - MAX_NAMED_VOLUMES} more` : ''
-  return `"essaim node rm --force ${reference}". No other node has these volumes, so first restore those that you need from a backup: ${named}${others}`
+  return `"essaim node rm --force ${reference}". No other node has these volumes, so their data is lost unless you first restore it from a backup: ${named}${others}`
 }
 
 function findOutage(facts: StatusFacts, node: Node): readonly ProblemFinding[] {
