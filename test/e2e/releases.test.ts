@@ -100,9 +100,9 @@ test('a release that crashes rolls back as a whole, shows the last lines, loses 
   using _version = project.edit('app/version', () => 'crash')
   using _bug = project.edit('app/web.sh', (text) => `echo 'Error: cannot find module express' >&2; exit 3\n${text}`)
   const { failures } = await underLoad(async () => {
-    const { status, stdout, stderr } = await project.try('dev', 'essaim stack deploy shop')
+    const { status, stderr } = await project.try('dev', 'essaim stack deploy shop')
     assert.equal(status, 1)
-    assert.match(stdout + stderr, /\| Error: cannot find module express\n[^]*has failed: .*shop_web.*3/)
+    assert.match(stderr, /\| Error: cannot find module express\n[^]*has failed: .*shop_web.*3/)
   })
   assert.deepEqual(failures, {})
   await assertVersionEverywhere(current)

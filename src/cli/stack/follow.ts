@@ -113,7 +113,8 @@ class PlainProgress implements Progress {
   }
 
   print(text: string): void {
-    if (text !== '') this.#cli.stdout.write(text)
+    // The final report does not repeat a crash, and a script may keep only standard error.
+    if (text !== '') this.#cli.stderr.write(text)
   }
 
   #showCause(release: Release): void {
