@@ -68,7 +68,8 @@ test('PostgreSQL finishes its import although the first up fails, and the next u
 
   const { status, stdout, stderr } = await importBehindCrashes(users, 'essaim compose')
   assert.equal(status, 1)
-  assert.match(stdout, /shop_app has crashed: .*\| psql: error: .*Deploy shop_app: failed/s)
+  assert.match(stderr, /shop_app has crashed: .*\| psql: error: /s)
+  assert.match(stdout, /Deploy shop_app: failed/)
   assert.match(stderr, /nothing was removed or rolled back/)
   assert.match(await users.run('local', 'essaim stack history shop 2'), /complete.*verifies its tasks again/s)
 })
