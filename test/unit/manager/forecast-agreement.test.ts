@@ -60,7 +60,7 @@ async function followDrain(run: MovesRun, nodeIds: readonly string[], random: Ra
     const { drains, problems } = await readStatus(run, random)
     assert.deepEqual(drains.map(({ nodeId }) => nodeId).sort(), occupied)
     for (const wait of drains.flatMap(({ waits }) => waits))
-      assert.match(wait, /\.\d to (stop|become ready|get a node)/)
+      assert.match(wait, /\.\d to (stop|become ready|get a node)|^the replicas of \w+ to leave, \d+ at a time/)
     for (const { message } of problems) messages.add(message)
   }
   return [...messages]
