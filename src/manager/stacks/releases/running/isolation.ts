@@ -2,10 +2,13 @@
  * Lets a release continue after a failure that no rollback could repair. Such a failure holds back only the steps that
  * need its service, and fails the release at its end. See docs/design/releases.md#isolated-failures.
  */
-import { FailureAction, StepKind, StepState, type ReleaseStep } from '../../../../../proto/gen/objects.ts'
+import { FailureAction, StepKind, StepState } from '../../../../../proto/gen/objects.ts'
+import type { ReleaseStep, ServiceSpec } from '../../../../../proto/gen/objects.ts'
 import { findReleaseCause, findRootCode, formatPublicCause } from '../../../../shared/causes/releases.ts'
 import { isTrafficFailure, type ReleaseCause } from '../../../../shared/causes/releases.ts'
+import { isSameService } from '../../../task-rules/same-spec.ts'
 import { findChosenCondition, mayFinish } from '../../../task-rules/servers.ts'
+import { withoutClaimsOf } from '../model/claims.ts'
 import { hasEnded, isChange, isSameVersion, isWrite } from '../model/records.ts'
 import { isolatesFailures, lackedWorkingVersion } from '../model/unverified.ts'
 import { stopJob } from '../model/writes.ts'
@@ -35,11 +38,27 @@ export function maybeIsolate(run: Run, verdict: ReleaseVerdict): boolean {
 function mayContinue(run: Run, step: ReleaseStep, cause: ReleaseCause): boolean {
   // In a rollback with data or an upgrade, code and data must change together.
   if (!isolatesFailures(run.view) || run.release.restored.length > 0 || step.upgradeId !== undefined) return false
-  if (cause.code === 'dependency-failed')
+  if (cause.code === 'dependency-failed') {
+    if (run.release.skipsRollback !== true && takesOver(run, step)) return false
     return run.changeOf(cause.dependency)?.state === StepState.SKIPPED || isBeyondRollback(run, cause.dependency)
+  }
   const isOfTasks = 'taskId' in cause && !isTrafficFailure(cause)
   const stopsAll = run.isMigration(step) || failureActionOf(run, step.name) === FailureAction.PAUSE
   return isOfTasks && !stopsAll && isBeyondRollback(run, step.name)
+}
+
+/**
+ * Returns true if the step's service takes over a port, a route or a name from that of another step.
+ * Without a rollback, nobody would serve it.
+ */
+function takesOver(run: Run, { name }: ReleaseStep): boolean {
+  const { spec } = run.entryOf(name)
+  if (spec === undefined) return false
+  const without = (owner: ServiceSpec | undefined): ServiceSpec => withoutClaimsOf(spec, owner ? [owner] : [])
+  return run.release.steps
+    .filter((step) => isChange(step) && step.name !== name && step.state !== StepState.SKIPPED)
+    .map((step) => run.entryOf(step.name))
+    .some(({ before, spec: after }) => before !== undefined && !isSameService(without(before), without(after)))
 }
 
 /** Returns true if the service did not work before the release, and it is unchanged or nothing could roll back. */

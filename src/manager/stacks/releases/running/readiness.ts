@@ -54,7 +54,7 @@ export function startWhenReady(run: Run, step: ReleaseStep, start: () => StepRes
     if (readiness.kind === 'waiting') return CONTINUE
     if (readiness.kind !== 'failed') continue
     const { reason } = readiness
-    if (!need.optional)
+    if (!need.optional || isHeldBackBy(run, step, need))
       return failed({
         code: 'dependency-failed',
         service: step.name,
@@ -64,6 +64,13 @@ export function startWhenReady(run: Run, step: ReleaseStep, start: () => StepRes
     run.note(`${step.name} did not wait for ${need.service}: ${reason ? formatPublicCause(reason) : 'it has failed'}`)
   }
   return start()
+}
+
+/** The list form of `depends_on` tolerates a service that has failed, but not one that has never had its turn. */
+function isHeldBackBy(run: Run, step: ReleaseStep, need: ReleaseDependency): boolean {
+  if (run.changeOf(need.service)?.state !== StepState.SKIPPED) return false
+  const { dependsOn } = run.entryOf(run.entryOf(step.name).preStartOf || step.name)
+  return dependsOn.some(({ service, optional }) => service === need.service && !optional)
 }
 
 function sleepsWithStack({ spec, scaling, stop }: Service): boolean {

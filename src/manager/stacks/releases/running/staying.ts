@@ -72,8 +72,12 @@ export function noteSkippedRollback(run: Run): void {
   const unverified = steps.filter((step) => isWrite(step) && hasChanged(step) && !hasPassed(run, step.name))
   const names = unverified.map(({ name }) => name).join(', ')
   const again = steps.some(({ name }) => hasPassed(run, name)) ? names : 'all services'
-  if (steps.some(hasChanged))
-    run.note(`nothing was removed or rolled back${again && `; the next deployment verifies ${again} again`}`)
+  const removed = steps.filter((step) => step.kind === StepKind.REMOVE && hasChanged(step)).map(({ name }) => name)
+  const state =
+    removed.length === 0
+      ? 'nothing was removed or rolled back'
+      : `nothing was rolled back, and these services stay removed: ${removed.join(', ')}`
+  if (steps.some(hasChanged)) run.note(`${state}${again && `; the next deployment verifies ${again} again`}`)
   const unreached = steps.filter((step) => step.kind === StepKind.UPDATE && !hasChanged(step)).map(({ name }) => name)
   const unstarted = unreached.filter(
     (name) => run.serviceOf(name) === undefined || run.entryOf(name).wasStopped === true,

@@ -112,6 +112,43 @@ test('after down, new code does not start without its migration, which a crashin
   assert.deepEqual([isRunning(scene, 'worker'), isRunning(scene, 'exporter')], [false, true])
 })
 
+test('a migration that is held back also holds back a service with the list form of depends_on', async () => {
+  const scene = await ReleaseScene.start()
+  await scene.deploy(
+    site({
+      search: { ...CRASHES, hasCheck: true },
+      migrate: { replicas: 'job', needs: { search: 'HEALTHY' } },
+      web: { needs: { migrate: 'IN_ORDER' } },
+    }),
+  )
+  assert.deepEqual([isRunning(scene, 'web'), isRunning(scene, 'exporter')], [false, true])
+})
+
+for (const [what, claim] of [
+  ['port', { port: 8080 }],
+  ['route', { host: 'shop.test' }],
+] as const)
+  test(`a release rolls back if it holds back the service that takes over the ${what} of the site`, async () => {
+    const scene = await ReleaseScene.start()
+    const search = { hasCheck: true }
+    await scene.enableHttp()
+    delaySearch(scene)
+    await scene.deploy({ services: { search, web: claim } })
+    const { annotations, endpoint } = scene.service('shop_web')!.spec!
+    keepCrashing(scene, 'shop_search')
+    await scene.run(60_000)
+    await scene.deploy({ services: { search, web: {}, proxy: { ...claim, needs: { search: 'HEALTHY' } } } })
+    const { spec } = scene.service('shop_web')!
+    assert.deepEqual([spec?.annotations, spec?.endpoint], [annotations, endpoint])
+  })
+
+test('a release that has removed a renamed service does not say that it has removed nothing', async () => {
+  const scene = await ReleaseScene.start()
+  await scene.deploy({ services: { exporter: CRASHES, old: { port: 80 } } })
+  const { Notes } = await scene.deploy({ services: { exporter: CRASHES, web: { port: 80 } }, prune: true })
+  assert.match(Notes.join(), /nothing was rolled back, and these services stay removed: shop_old/)
+})
+
 for (const [what, changes] of [
   ['failure_action: pause', { exporter: { ...CRASHES, update: { failureAction: FailureAction.PAUSE } } }],
   ['a failed migration', { migrate: { replicas: 'job', exits: 1 }, exporter: { needs: { migrate: 'COMPLETED' } } }],
