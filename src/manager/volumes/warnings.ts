@@ -85,7 +85,7 @@ export function warnOfStranding(view: ReadView, old: Service, nowMs: number): re
  * Warns about a database without a named volume. The mistake is easy to miss, because Docker Compose reuses the image's
  * anonymous volume for the next container.
  */
-function warnOfNoVolume({ spec }: Service): readonly string[] {
+export function warnOfNoVolume({ spec }: Service): readonly string[] {
   const { database, directories = [] } = findServiceDatabase(spec?.task) ?? {}
   const mayKeep = containerOf(spec)?.mounts.some(
     ({ type, source, readOnly }) => !readOnly && (source !== '' || type === MountType.TMPFS),

@@ -18,6 +18,7 @@ import { isPaused, isStartFirst } from '../../../task-rules/update-status.ts'
 import { containerOf } from '../../../service-state.ts'
 import type { ReadView } from '../../../store/index.ts'
 import { formatRun, isAwaited, listMissingRuns, listStackVolumes, runsDatabase } from '../../../volumes/index.ts'
+import { warnOfNoVolume } from '../../../volumes/warnings.ts'
 import { askAboutStopped, planStart, reportUnrepeated } from './stops.ts'
 import { listServices } from '../../../stack-index.ts'
 import { regainsClaims } from '../model/claims.ts'
@@ -249,6 +250,10 @@ function tryOne(draft: Draft, sent: DesiredService, images: readonly string[]): 
   draft.report(...listChangedVolumes(current?.spec, entry.spec), ...checkPlacement(view, entry))
   if (draft.isRollback) keepFinished(view, service.id, entry)
   const outcome = toOutcome(draft, entry, current, view.get('service', service.id) ?? service)
+  // The condition lasts, but each replacement loses the data again.
+  if (outcome.replacesTasks && sent.isCommand !== true)
+    for (const text of warnOfNoVolume(service).map((warning) => `${sent.name}: ${warning}`))
+      if (mentioned.includes(text)) draft.report({ kind: 'service-warning', text })
   if (current !== undefined && !outcome.replacesTasks) reportUnrepeated(draft, entry, current)
   return outcome
 }

@@ -65,3 +65,11 @@ test('only the first release without them names a service, a network and a secre
     assert.match(first, RegExp(`${name} is not in the file`))
   assert.equal(await deploy(scene, withWeb({}, 'app:3')), '')
 })
+
+test('each release that replaces a database without a volume says that it starts empty', async () => {
+  const scene = await ReleaseScene.start()
+  const stack = (db: string, web: string): StackSketch => ({ services: { db: { image: db }, web: { image: web } } })
+  await deploy(scene, stack('postgres:16.1', 'app:1'))
+  assert.equal(await deploy(scene, stack('postgres:16.1', 'app:2')), '')
+  assert.match(await deploy(scene, stack('postgres:16.2', 'app:2')), /starts with an empty database/)
+})
