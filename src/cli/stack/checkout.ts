@@ -7,6 +7,7 @@ import { listMountedFiles } from '../../shared/compose/project-mounts.ts'
 import { routingOf } from '../../shared/compose/routes.ts'
 import { listPayloadPaths } from '../../shared/compose/untracked-sources.ts'
 import { listEnvPaths } from '../../shared/compose/variables/env-files.ts'
+import { markService } from '../../shared/releases/projects.ts'
 import { toComposePath, toLocalPath } from './directory.ts'
 import { findTop, runGit, toGitFailure } from './repositories.ts'
 
@@ -98,7 +99,7 @@ function listMarks({ project, directory }: ComposeFile): readonly string[] {
     const { image, environment = {}, labels, deploy } = service
     const routing = [...routingOf(labels), ...routingOf(deploy?.labels)]
     return [
-      `service ${name} ${image?.replace(/[:@][^/]*$/, '') ?? ''}`,
+      markService(name, image),
       ...routing.filter(([key]) => key.endsWith('.rule')).map(([, rule]) => `rule ${rule}`),
       ...Object.keys(environment).map((key) => `variable ${key}`),
     ]
