@@ -138,14 +138,12 @@ function isLeftBehind(run: Run, { name, spec, wasStopped }: ReleaseService, serv
 }
 
 /**
- * Returns true if a release that leaves its services has verified this one, although others have failed. If steps were
- * held back, the stack has not run as a whole, so nothing counts as verified.
+ * Returns true if a release that leaves its services has verified this one, although others have failed.
  */
 function hasPassed(run: Run, name: string): boolean {
   const { steps, skipsRollback } = run.release
   const hasWatched = steps.some(({ kind, state }) => kind === StepKind.WATCH && state === StepState.DONE)
-  const hasWrittenAll = steps.filter(isWrite).every(hasChanged)
-  return skipsRollback === true && hasWatched && hasWrittenAll && run.changeOf(name)?.state === StepState.DONE
+  return skipsRollback === true && hasWatched && run.changeOf(name)?.state === StepState.DONE
 }
 
 /** Removes the mark of one service that the release has verified. Returns false if none is left. */

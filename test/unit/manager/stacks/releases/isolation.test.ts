@@ -77,7 +77,18 @@ test('a crashing service holds back the steps that need it, and those that need 
   )
   assert.match(`${release.Error} ${release.Notes.join()}`, /shop_report has failed.*shop_search has failed/)
   assert.match(release.Notes.join(), /have not been started: shop_web, shop_proxy/)
-  assert.ok(isUnverified(scene, 'exporter'))
+  assert.deepEqual([isUnverified(scene, 'search'), isUnverified(scene, 'exporter')], [true, false])
+})
+
+test('the site keeps its rollback while a side service is held back', async () => {
+  const scene = await ReleaseScene.start()
+  const side = { exporter: { ...CRASHES, hasCheck: true }, graphs: { needs: { exporter: 'HEALTHY' } } } as const
+  await scene.deploy(site(side))
+  await scene.deploy(site({ ...side, web: { image: 'app:2', ...CRASHES } }))
+  assert.deepEqual(
+    scene.running('shop_web').map(({ image }) => image),
+    ['app:1'],
+  )
 })
 
 test('a service that waits only for the start of a crashing one starts, as in Compose', async () => {
