@@ -8,12 +8,13 @@ import { nameOf } from './names.ts'
 import type { ComposeService } from './schema.ts'
 
 export function checkVolumes(conversion: Conversion, name: string, { volumes = [] }: ComposeService): void {
-  for (const [index, { type, source, target }] of volumes.entries()) {
-    if (type === 'volume' && source !== undefined)
-      checkNamed(conversion, `services.${name}.volumes[${index}]`, source, target)
+  for (const [index, { type, source, target, read_only: isReadOnly }] of volumes.entries()) {
+    if (type !== 'volume' || source === undefined) continue
+    checkNamed(conversion, `services.${name}.volumes[${index}]`, source, isReadOnly === true ? `${target}:ro` : target)
   }
 }
 
+/** @param target the rest of the mount in the short syntax, such as `/config:ro` */
 function checkNamed(
   { stack, file, running, refuse, check }: Conversion,
   place: string,

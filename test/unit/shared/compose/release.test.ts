@@ -419,6 +419,7 @@ test('a volume that binds a directory of the project is refused with a mount tha
       () => release(web('volumes: ["v:/a"]', declared)),
       /write "\.\/site:\/a" at services\.web\.volumes\[0\]/,
     )
+    assert.throws(() => release(web('volumes: ["v:/a:ro"]', declared)), /write "\.\/site:\/a:ro" at/)
     const { uploads } = release(web('volumes: ["./site:/a"]', declared))
     assert.ok(uploads.some(({ path }) => path === '/shop/site'))
   }
