@@ -1100,7 +1100,10 @@ export interface Service {
   readonly identities?:
     | SlotIdentities
     | undefined;
-  /** The exposed ports that a user has accepted in a release, separated by spaces (src/manager/exposed-ports.ts). */
+  /**
+   * The exposed ports that a user has accepted in a release, separated by spaces. See
+   * src/manager/http-routes/exposed-ports.ts.
+   */
   readonly acceptedPorts?:
     | string
     | undefined;
@@ -1176,7 +1179,7 @@ export interface DataPlace {
   readonly version: string;
 }
 
-/** The last versions of a service (src/manager/service-versions.ts). */
+/** The last versions of a service (src/manager/task-rules/service-versions.ts). */
 export interface ServiceVersions {
   /** That of the service. */
   readonly id: string;
@@ -2374,7 +2377,10 @@ export interface Node_Withdrawal {
   readonly movesTasks: boolean;
 }
 
-/** The host directories that removed services have used on a node (src/manager/left-directories.ts), the oldest first. */
+/**
+ * The host directories that removed services have used on a node, the oldest first. See
+ * src/manager/facts/left-directories.ts.
+ */
 export interface LeftDirectories {
   readonly directories: readonly LeftDirectories_Directory[];
 }

@@ -26,7 +26,7 @@ import {
 } from './dispatcher/index.ts'
 import { createAllocator, IpamQueries } from './allocator/index.ts'
 import { Autoscaler, ImageUpdater, ScheduleLoop, TagQueries } from './automation/index.ts'
-import { PageQueries } from './page-queries.ts'
+import { PageQueries } from './rpc/page-queries.ts'
 import {
   attachmentsService,
   createControlHandlers,

@@ -41,7 +41,7 @@ export const MANAGER_ERROR_POINTS = {
   // The task has taken its addresses by then.
   'allocating a task': at('allocator/tasks.ts', 'allocated', 'task.serviceId', 'allocator loop'),
   'allocating a service': at('allocator/services.ts', 'allocateService', 'service.id', 'allocator loop'),
-  'looking for taken ports': at('published-ports.ts', 'listAwaitedPorts', 'service.id', 'allocator loop'),
+  'looking for taken ports': at('facts/published-ports.ts', 'listAwaitedPorts', 'service.id', 'allocator loop'),
   'checking a status': at('dispatcher/reports.ts', 'bounded', 'task.serviceId', 'checking of statuses'),
   'writing a status': at('dispatcher/leader/writes.ts', 'mergeStatus', 'task.serviceId', 'writing of statuses'),
   'assigning a task': at('dispatcher/assignments/node-feed.ts', 'setTask', 'task?.serviceId', 'assignments'),
@@ -49,7 +49,7 @@ export const MANAGER_ERROR_POINTS = {
   'assigning a service': at('dispatcher/assignments/items.ts', 'toServiceEndpoint', 'service.id', 'assignments'),
   'assigning a network': at('dispatcher/assignments/board.ts', '#createChannel', 'networkId', 'assignments', 'network'),
   'assigning a volume': at('dispatcher/assignments/node-feed.ts', 'setVolume', 'volumeId', 'assignments', 'volume'),
-  'assigning a route': at('http-services.ts', 'hasRevokedHost', 'service.id', 'assignments'),
+  'assigning a route': at('http-routes/http-services.ts', 'hasRevokedHost', 'service.id', 'assignments'),
   'looking after a volume': at('volumes/loop.ts', '#reconcile', 'id', 'volumes loop', 'volume'),
 } satisfies Record<string, ManagerErrorPoint>
 
@@ -66,7 +66,7 @@ export const SPECIAL_ERROR_POINTS = {
   'applying a task on its node': at('../worker/tasks/task-set.ts', '#apply', 'task.serviceId', 'task runner'),
   'recording addresses': at('allocator/follow.ts', '#setService', 'service.id', 'allocator loop'),
   'an index': at('store/indexes.ts', 'serviceReferences', 'service.spec?.annotations?.name', 'indexes of the store'),
-  'all routes': at('http-services.ts', 'httpListeners', "'all'", 'assignments of routes'),
+  'all routes': at('http-routes/http-services.ts', 'httpListeners', "'all'", 'assignments of routes'),
   "the nodes' addresses": at(
     'dispatcher/assignments/address-channel.ts',
     'load',

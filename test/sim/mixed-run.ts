@@ -8,7 +8,7 @@
  */
 import { NodeAvailability, TaskState, type Service, type Task } from '../../proto/gen/objects.ts'
 import { belongsOn } from '../../src/manager/placement/index.ts'
-import { effectiveMode } from '../../src/manager/service-state.ts'
+import { effectiveMode } from '../../src/manager/facts/service-state.ts'
 import { isPaused, isUpdating } from '../../src/manager/task-rules/update-status.ts'
 import { nameOf } from '../../src/shared/access/index.ts'
 import { isInProgress } from '../../src/shared/api-types/releases.ts'

@@ -4,7 +4,7 @@ import { FailureAction, NodeAvailability, Placement, ServiceSpec } from '../../p
 import { UpdateConfig, UpdateOrder, type Service } from '../../proto/gen/objects.ts'
 import type { ReleaseReply, ReleaseRequest } from '../../proto/gen/releases.ts'
 import { StackActionRequest } from '../../proto/gen/stops.ts'
-import { containerOf } from '../../src/manager/service-state.ts'
+import { containerOf } from '../../src/manager/facts/service-state.ts'
 import { nameOf } from '../../src/shared/access/index.ts'
 import { isInProgress, type Release } from '../../src/shared/api-types/releases.ts'
 import type { StackState } from '../../src/shared/api-types/stops.ts'

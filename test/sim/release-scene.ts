@@ -23,7 +23,7 @@ import { ReleaseRequest, DesiredStack, type ReleaseReply } from '../../proto/gen
 import { isInProgress, type Release, type ReleasePlan } from '../../src/shared/api-types/releases.ts'
 import { STACK_LABEL } from '../../src/shared/base/stack-labels.ts'
 import type { RpcCaller } from '../../src/manager/rpc/index.ts'
-import { containerOf } from '../../src/manager/service-state.ts'
+import { containerOf } from '../../src/manager/facts/service-state.ts'
 import type { ReadView, WriteView } from '../../src/manager/store/index.ts'
 import { ClusterCheckers } from './cluster-checkers.ts'
 import type { Method } from './cluster-manager.ts'

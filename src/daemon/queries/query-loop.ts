@@ -1,4 +1,4 @@
-/** Responds to the queries of this node's manager (`src/manager/queries.ts`). */
+/** Responds to the queries of this node's manager (`src/manager/rpc/queries.ts`). */
 import type { Clock } from '../../shared/base/clock.ts'
 import { messageOf } from '../../shared/base/errors.ts'
 import type { Logger } from '../../shared/base/logger.ts'

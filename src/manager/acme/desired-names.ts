@@ -1,7 +1,7 @@
 /** Finds the names that routes serve with TLS, and where the certificate for each comes from. */
 import { NodeRole, type AcmeSettings } from '../../../proto/gen/objects.ts'
 import { certificateRequests, sourcesOfServices, type RouteSource } from '../../shared/http-routes/index.ts'
-import { httpServices } from '../http-services.ts'
+import { httpServices } from '../http-routes/http-services.ts'
 import type { ReadView } from '../store/contract.ts'
 import { isDomain, isPublic, isWildcard, wildcardOf } from './names.ts'
 import { OwnCertificates, type OwnCertificate } from './own.ts'

@@ -1,7 +1,7 @@
 /** Updates the allocator's record from the store, and tracks which objects still need an allocation. */
 import { isDeepStrictEqual } from 'node:util'
 import { TaskState, type Network, type Node, type Service, type Task } from '../../../proto/gen/objects.ts'
-import { loginHostsOf } from '../http-services.ts'
+import { loginHostsOf } from '../http-routes/http-services.ts'
 import { listKeptAddresses } from '../identity/index.ts'
 import type { Change, ReadView } from '../store/contract.ts'
 import { Allocations, holdingsOf, type AllocationOwner } from './allocations.ts'

@@ -10,8 +10,8 @@ import { systemRandom } from '../../shared/base/ids.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import type { Random } from '../../shared/base/random.ts'
 import { isIpv6Text } from '../../shared/ipam/index.ts'
-import { findLoginServices } from '../http-services.ts'
-import { RoundLoop, whenAllEnded, type Cleanup } from '../round-loop.ts'
+import { findLoginServices } from '../http-routes/http-services.ts'
+import { RoundLoop, whenAllEnded, type Cleanup } from '../loop/round-loop.ts'
 import {
   MAX_TRANSACTION_CHANGES,
   toFaultObject,

@@ -6,7 +6,7 @@
  * from the endpoints in the store. A service gets its other ports and its addresses, and waits for the taken one.
  */
 import { PublishMode, UpdateState, type PortConfig, type Service } from '../../../proto/gen/objects.ts'
-import { findAllocatedMode, listPublishers, listRivals, toPortKey } from '../published-ports.ts'
+import { findAllocatedMode, listPublishers, listRivals, toPortKey } from '../facts/published-ports.ts'
 import type { ReadView } from '../store/contract.ts'
 import type { Allocations } from './allocations.ts'
 

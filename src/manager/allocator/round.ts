@@ -1,7 +1,7 @@
 /** Allocates and writes one object within a store transaction. */
 import { StoredTaskCause, TaskState, type Service, type Task } from '../../../proto/gen/objects.ts'
 import { keepsIdentity } from '../identity/index.ts'
-import { listAwaitedPorts } from '../published-ports.ts'
+import { listAwaitedPorts } from '../facts/published-ports.ts'
 import type { ReadView, WriteView } from '../store/contract.ts'
 import type { Follower } from './follow.ts'
 import { allocateNetwork, isAllocated } from './networks.ts'

@@ -7,7 +7,7 @@ import {
   type Service,
   type Task,
 } from '../../../proto/gen/objects.ts'
-import { listAwaitedPorts } from '../published-ports.ts'
+import { listAwaitedPorts } from '../facts/published-ports.ts'
 import type { ReadView } from '../store/contract.ts'
 import type { Allocations, Holding } from './allocations.ts'
 import { awaitsPlugin, isAllocated } from './networks.ts'

@@ -4,14 +4,14 @@ import { TaskState, UpdateState, type ImageUpdateStatus, type Service, type Task
 import { readDate } from '../../shared/base/dates.ts'
 import { messageOf } from '../../shared/base/errors.ts'
 import { toSafeText } from '../../shared/base/safe-text.ts'
-import type { Cleanup } from '../round-loop.ts'
-import { containerOf, isAutomationPaused, isBeingReleased, nextSpecVersion } from '../service-state.ts'
+import type { Cleanup } from '../loop/round-loop.ts'
+import { containerOf, isAutomationPaused, isBeingReleased, nextSpecVersion } from '../facts/service-state.ts'
 import type { ReadView } from '../store/index.ts'
 import { parsePolicies, type ImagePolicy } from './policy.ts'
 import { isUpdating, PolicyLoop, type Decide, type PolicyLoopComponents } from './policy-loop.ts'
 import type { TagQueries } from './tag-queries.ts'
 import { withChosenOrder } from '../task-rules/start-first.ts'
-import type { SampleFeed } from '../usage.ts'
+import type { SampleFeed } from '../loop/usage.ts'
 
 /** Further checks wait, so that a new leader does not flood a registry. */
 const MAX_CONCURRENT_CHECKS = 8

@@ -2,7 +2,7 @@
 import { Cron } from 'croner'
 import { RestartCondition, type ServiceSpec } from '../../../proto/gen/objects.ts'
 import { messageOf, unlessMalformed } from '../../shared/base/errors.ts'
-import { containerOf, isJobMode } from '../service-state.ts'
+import { containerOf, isJobMode } from '../facts/service-state.ts'
 import { badLabel, PERIOD, periodMs, type LabelReader } from './labels.ts'
 
 export interface Times {

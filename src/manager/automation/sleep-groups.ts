@@ -1,8 +1,8 @@
 /** Finds the services that sleep and wake together (`essaim.scale.with-stack`), as a preview's services do. Pure. */
 import { TaskState, type Service, type Task } from '../../../proto/gen/objects.ts'
 import { ownerOf } from '../../shared/base/stack-labels.ts'
-import { hasRoutes } from '../http-services.ts'
-import { isBeingReleased, listOneOffTasks } from '../service-state.ts'
+import { hasRoutes } from '../http-routes/http-services.ts'
+import { isBeingReleased, listOneOffTasks } from '../facts/service-state.ts'
 import type { ReadView } from '../store/index.ts'
 import { staysFinished } from '../task-rules/exit-marks.ts'
 import { findFailedRun, stateOf } from '../task-rules/task-life.ts'

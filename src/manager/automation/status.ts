@@ -8,7 +8,7 @@ import {
   type ServiceSpec,
 } from '../../../proto/gen/objects.ts'
 import { isInFuture } from '../../shared/base/dates.ts'
-import { isJobMode } from '../service-state.ts'
+import { isJobMode } from '../facts/service-state.ts'
 import { parsePolicies } from './policy.ts'
 import type { ScalePolicy } from './scale-policy.ts'
 import type { SchedulePolicy } from './schedule-policy.ts'

@@ -4,7 +4,7 @@
  */
 import type { TagAnswer, TagQuery } from '../../../proto/gen/control.ts'
 import { unavailable } from '../../shared/base/errors.ts'
-import { Queries } from '../queries.ts'
+import { Queries } from '../rpc/queries.ts'
 
 export class TagQueries extends Queries<TagQuery, TagAnswer> {
   /** The handlers of the control API that essaimd calls. */

@@ -12,7 +12,7 @@ import type { ShadowedData, UncoveredData } from '../../shared/problems/index.ts
 import { REPLICATED } from '../../shared/replication/index.ts'
 import { isScratch } from '../../shared/service-spec/slot-volumes.ts'
 import { LabelReader, readTimes, type Times } from '../automation/index.ts'
-import { containerOf } from '../service-state.ts'
+import { containerOf } from '../facts/service-state.ts'
 import type { ReadView } from '../store/index.ts'
 import { isVolumeOf, listImageVolumes, toUser, trackedMounts } from '../volumes/mounts.ts'
 import { BACKUP, parseBackupPolicy, type BackupPolicy } from './policy.ts'

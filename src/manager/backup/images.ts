@@ -1,7 +1,7 @@
 /** Lists the images that a restored cluster may need. Pure. */
 import { ImageNeed, type ServiceImage } from '../../../proto/gen/backup.ts'
 import { ReleaseState, type Release, type ServiceSpec } from '../../../proto/gen/objects.ts'
-import { containerOf } from '../service-state.ts'
+import { containerOf } from '../facts/service-state.ts'
 import type { ReadView } from '../store/index.ts'
 import { IMAGE_REPOSITORY } from './coverage.ts'
 import { imagesOfMount } from '../../shared/service-spec/mounts.ts'

@@ -18,7 +18,7 @@ import { isSameTask } from '../task-rules/same-spec.ts'
 import { listNeededImages } from './images.ts'
 import { isStoppedTask } from '../../shared/service-spec/stops.ts'
 import { countRestores } from './state/index.ts'
-import { isAutomationPaused } from '../service-state.ts'
+import { isAutomationPaused } from '../facts/service-state.ts'
 import type { ReadView } from '../store/index.ts'
 import {
   DEFAULT_KEEP,

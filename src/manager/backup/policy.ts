@@ -3,7 +3,7 @@ import { type Mount, type ServiceSpec } from '../../../proto/gen/objects.ts'
 import { hasCode, messageOf } from '../../shared/base/errors.ts'
 import { isSlotVolume } from '../../shared/service-spec/slot-volumes.ts'
 import { badLabel, LabelReader, PERIOD, periodMs, readTimes, type Times } from '../automation/index.ts'
-import { containerOf } from '../service-state.ts'
+import { containerOf } from '../facts/service-state.ts'
 import { trackedMounts } from '../volumes/mounts.ts'
 import { parseRetention, RETENTION, type RetentionRule } from './retention.ts'
 

@@ -3,7 +3,7 @@ import type { DumpReader } from '../../../proto/gen/backup.ts'
 import { Task, type Volume } from '../../../proto/gen/objects.ts'
 import { findTaskContainment } from '../../shared/access/index.ts'
 import { withReplicaHostname } from '../identity/index.ts'
-import { containerOf } from '../service-state.ts'
+import { containerOf } from '../facts/service-state.ts'
 import type { ReadView } from '../store/index.ts'
 import type { MountingService } from './coverage.ts'
 

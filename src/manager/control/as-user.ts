@@ -29,7 +29,7 @@ import { invalidArgument, notFound, permissionDenied, unlessNotFound } from '../
 import { ownerOf } from '../../shared/base/stack-labels.ts'
 import { CpuShare } from '../../shared/base/cpu-share.ts'
 import type { CallContext, RpcCaller, MountedService } from '../rpc/contract.ts'
-import { containIfNew } from '../stack-settings.ts'
+import { containIfNew } from '../access/stack-settings.ts'
 import type { ObjectKind, ReadView, Store, WriteView } from '../store/contract.ts'
 import { redactTask } from './redact.ts'
 import { find, findTask } from './references.ts'

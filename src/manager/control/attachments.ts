@@ -15,7 +15,7 @@ import type { ReadView, Store } from '../store/contract.ts'
 import type { ControlParts } from './parts.ts'
 import { find } from './references.ts'
 import { STACK_LABEL } from '../../shared/base/stack-labels.ts'
-import { HOSTNAME_LABEL } from '../hostnames.ts'
+import { HOSTNAME_LABEL } from '../facts/hostnames.ts'
 
 type AttachmentParts = Pick<ControlParts, 'store' | 'clock' | 'random'>
 

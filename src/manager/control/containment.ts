@@ -6,11 +6,11 @@ import { findDeployer, findHostUse, findTaskContainment } from '../../shared/acc
 import { isContained, maySee, nameOf } from '../../shared/access/index.ts'
 import type { StackContainment } from '../../shared/api-types/containment.ts'
 import { conflict, notFound } from '../../shared/base/errors.ts'
-import { hasOutdatedTasks, markOutdatedServices, updateOutdatedServices } from '../containment-change.ts'
+import { hasOutdatedTasks, markOutdatedServices, updateOutdatedServices } from '../access/containment-change.ts'
 import type { CallContext } from '../rpc/contract.ts'
-import { setContained } from '../stack-settings.ts'
+import { setContained } from '../access/stack-settings.ts'
 import type { ReadView } from '../store/index.ts'
-import { listOwned } from '../stack-index.ts'
+import { listOwned } from '../facts/stack-index.ts'
 import type { ControlParts } from './parts.ts'
 
 export function containmentHandlers({ store, wholeStore = store }: ControlParts) {

@@ -18,7 +18,7 @@ import { failedPrecondition, unauthenticated } from '../../shared/base/errors.ts
 import { newClusterObjectId } from '../../shared/base/ids.ts'
 import { hostsOf, sourcesOfServices } from '../../shared/http-routes/index.ts'
 import { isDomain, isWildcard } from '../acme/index.ts'
-import { httpServices } from '../http-services.ts'
+import { httpServices } from '../http-routes/http-services.ts'
 import type { ReadView, WriteView } from '../store/contract.ts'
 import { correctLifetime, findCaller, inherit, isAdmin, MAX_VALID_MS } from './credentials.ts'
 import type { ControlParts } from './parts.ts'

@@ -4,8 +4,8 @@ import { findAccount, formatOptions, grantsOf, isDelegated } from '../../shared/
 import { listServiceMisfits, listTaskMisfits, listWideGrants } from '../../shared/access/index.ts'
 import { describeMisfit, validateUserSpec, type Grant } from '../../shared/access/index.ts'
 import { failedPrecondition } from '../../shared/base/errors.ts'
-import { requireSafeDnsCommand } from '../dns-command.ts'
-import { putStackAccount } from '../stack-accounts.ts'
+import { requireSafeDnsCommand } from '../access/dns-command.ts'
+import { putStackAccount } from '../access/stack-accounts.ts'
 import type { ReadView, WriteView } from '../store/index.ts'
 import { requireChangeable } from './containment.ts'
 

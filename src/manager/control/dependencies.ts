@@ -8,9 +8,9 @@ import {
 } from '../../../proto/gen/objects.ts'
 import { invalidArgument } from '../../shared/base/errors.ts'
 import { describeReservation } from '../../shared/releases/reservations.ts'
-import { findDownStack } from '../down-stacks.ts'
+import { findDownStack } from '../facts/down-stacks.ts'
 import type { ReadView } from '../store/contract.ts'
-import { canShare, findAllocatedMode, listPublishers, publishedBy, toPortKey } from '../published-ports.ts'
+import { canShare, findAllocatedMode, listPublishers, publishedBy, toPortKey } from '../facts/published-ports.ts'
 import { find } from './references.ts'
 import { badField } from './refusals.ts'
 

@@ -28,10 +28,10 @@ import {
   isOnHostNetwork,
   findPublisher,
   publishes,
-} from '../http-services.ts'
-import { containerOf } from '../service-state.ts'
+} from '../http-routes/http-services.ts'
+import { containerOf } from '../facts/service-state.ts'
 import type { ReadView } from '../store/contract.ts'
-import { isProxyName } from '../trusted-proxies.ts'
+import { isProxyName } from '../http-routes/trusted-proxies.ts'
 import { warnOfAllowedNodes, warnOfTrustedNodes } from './node-ranges.ts'
 import type { ControlParts } from './parts.ts'
 import { parseProxySenders, warnOfSendingNodes } from './proxy-protocol.ts'

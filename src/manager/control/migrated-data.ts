@@ -13,7 +13,7 @@ import {
   HOSTNAMES_LABEL,
   toAdditionLabels,
 } from '../../shared/api-types/migration-labels.ts'
-import { containerOf } from '../service-state.ts'
+import { containerOf } from '../facts/service-state.ts'
 import type { ReadView } from '../store/index.ts'
 import { withFileRules } from '../task-rules/exit-marks.ts'
 

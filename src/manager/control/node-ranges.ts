@@ -4,7 +4,7 @@
  */
 import ipaddr from 'ipaddr.js'
 import type { Route } from '../../shared/http-routes/index.ts'
-import { httpListeners } from '../http-services.ts'
+import { httpListeners } from '../http-routes/http-services.ts'
 import type { ReadView } from '../store/contract.ts'
 
 type Address = ipaddr.IPv4 | ipaddr.IPv6

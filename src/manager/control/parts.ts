@@ -4,7 +4,7 @@ import type { Clock } from '../../shared/base/clock.ts'
 import type { Random } from '../../shared/base/random.ts'
 import type { ServerStreamHandler } from '../rpc/contract.ts'
 import type { Store } from '../store/contract.ts'
-import type { SampleFeed } from '../usage.ts'
+import type { SampleFeed } from '../loop/usage.ts'
 
 /** The components that the handlers need. */
 export interface ControlParts {

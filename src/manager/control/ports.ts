@@ -1,7 +1,7 @@
 /** Checks that the published ports of a service will do what its spec says. */
 import { PublishMode, type Service } from '../../../proto/gen/objects.ts'
 import { needsIngress } from '../allocator/index.ts'
-import { hasRoutes } from '../http-services.ts'
+import { hasRoutes } from '../http-routes/http-services.ts'
 import type { ReadView } from '../store/contract.ts'
 
 /** Returns a warning for each port in host mode that cannot lead to the service's tasks. */

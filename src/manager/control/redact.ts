@@ -1,6 +1,6 @@
 /** Removes registry credentials, webhook tokens, the data of secrets and the cluster's keys from replies. */
 import type { Secret, Service, ServiceSpec, StoreAction, Task, TaskSpec } from '../../../proto/gen/objects.ts'
-import { containerOf } from '../service-state.ts'
+import { containerOf } from '../facts/service-state.ts'
 import type { ReadView } from '../store/contract.ts'
 
 /** Enough for a private key. The limit bounds the time that hiding the lines takes. */

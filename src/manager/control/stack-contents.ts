@@ -7,7 +7,7 @@ import { findAccount, formatOptions, isContained, listGrants, nameOf } from '../
 import { stackOfVariables } from '../../shared/api-types/git.ts'
 import { formatNames } from '../../shared/api-types/stack-variables.ts'
 import { ownerOf } from '../../shared/base/stack-labels.ts'
-import { isNewStack } from '../stack-settings.ts'
+import { isNewStack } from '../access/stack-settings.ts'
 import type { ReadView } from '../store/index.ts'
 
 /** Returns phrases such as `variables: KEY`. They contain no values. */

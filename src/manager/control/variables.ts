@@ -6,7 +6,7 @@ import { isDeepStrictEqual } from 'node:util'
 import type { Empty, StackVariablesRequest } from '../../../proto/gen/control.ts'
 import { StackVariables } from '../../../proto/gen/objects.ts'
 import { invalidArgument, notFound } from '../../shared/base/errors.ts'
-import { findPreviewSource } from '../previews.ts'
+import { findPreviewSource } from '../facts/previews.ts'
 import type { WriteView } from '../store/index.ts'
 import type { ControlParts } from './parts.ts'
 

@@ -1,9 +1,9 @@
 /** Applies a delegated stack's setting `workersOnly` to the services that it already has. */
 import { NodeRole, type Service, type StoredUser } from '../../../proto/gen/objects.ts'
 import { findAdminsAccess, withConstraintOf } from '../../shared/access/index.ts'
-import { nextSpecVersion } from '../service-state.ts'
-import { writeService } from '../service-versions.ts'
-import { listOwned } from '../stack-index.ts'
+import { nextSpecVersion } from '../facts/service-state.ts'
+import { writeService } from '../task-rules/service-versions.ts'
+import { listOwned } from '../facts/stack-index.ts'
 import { updateEach, type WriteView } from '../store/index.ts'
 import type { ControlParts } from './parts.ts'
 

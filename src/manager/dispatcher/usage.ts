@@ -5,7 +5,7 @@ import type { Clock } from '../../shared/base/clock.ts'
 import { Faults } from '../../shared/base/faults.ts'
 import { silentLogger } from '../../shared/base/logger.ts'
 import type { Commit, ReadView } from '../store/contract.ts'
-import type { ClusterUsage } from '../usage.ts'
+import type { ClusterUsage } from '../loop/usage.ts'
 
 /** Enough for 10,000 busy services or measured tasks on one node. Larger reports are dropped. */
 const MAX_REPORT_BYTES = 512 * 1024

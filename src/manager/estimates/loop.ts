@@ -2,9 +2,9 @@
 import type { NodeSample } from '../../../proto/gen/usage.ts'
 import type { Clock } from '../../shared/base/clock.ts'
 import type { Logger } from '../../shared/base/logger.ts'
-import { RoundLoop, type Cleanup } from '../round-loop.ts'
+import { RoundLoop, type Cleanup } from '../loop/round-loop.ts'
 import { updateEach, type Change, type ReadView, type Store, type WriteView } from '../store/index.ts'
-import type { SampleFeed } from '../usage.ts'
+import type { SampleFeed } from '../loop/usage.ts'
 import { Estimator } from './estimator.ts'
 
 interface Components {

@@ -2,7 +2,7 @@
 import type { ServicePause, TaskFate } from '../../../proto/gen/forecast.ts'
 import { NodeAvailability, RestartCondition, TaskState, type Service, type Task } from '../../../proto/gen/objects.ts'
 import { nameOf } from '../../shared/access/index.ts'
-import { effectiveMode } from '../service-state.ts'
+import { effectiveMode } from '../facts/service-state.ts'
 import type { ReadView } from '../store/index.ts'
 import { findMoveLimit } from '../task-rules/departure.ts'
 import { findChosenCondition } from '../task-rules/servers.ts'

@@ -14,7 +14,7 @@ import {
   type ReadView,
   type Store,
 } from '../store/index.ts'
-import type { SampleFeed } from '../usage.ts'
+import type { SampleFeed } from '../loop/usage.ts'
 import { shorten } from './changes.ts'
 import { describeBackups, describeCertificate, describeNode, describeVolume } from './cluster.ts'
 import { describeRelease } from './releases.ts'

@@ -6,7 +6,7 @@ import { ownerOf } from '../../shared/base/stack-labels.ts'
 import { describesRollback, describesFailedCheck } from '../../shared/causes/foreign-texts.ts'
 import { listRuns } from '../../shared/service-spec/process.ts'
 import { findStopOrder } from '../../shared/service-spec/stops.ts'
-import { containerOf } from '../service-state.ts'
+import { containerOf } from '../facts/service-state.ts'
 import type { Change, ReadView } from '../store/index.ts'
 import { listChanges } from './changes.ts'
 

@@ -18,7 +18,7 @@ import { forecastNodes } from '../forecast/index.ts'
 import { readFacts } from './facts.ts'
 import { planMaintenance } from './plan.ts'
 import { NO_SAMPLES } from '../placement/index.ts'
-import type { SampleFeed } from '../usage.ts'
+import type { SampleFeed } from '../loop/usage.ts'
 
 /** A smaller step does not matter for timeouts of minutes. */
 const MIN_JUMP_MS = 5_000

@@ -15,14 +15,14 @@ import {
 import type { Logger } from '../../shared/base/logger.ts'
 import { NodeRole, Reachability, type Cluster, type Node } from '../../../proto/gen/objects.ts'
 import type { RaftNode } from '../raft/contract.ts'
-import { RoundLoop, type Cleanup } from '../round-loop.ts'
+import { RoundLoop, type Cleanup } from '../loop/round-loop.ts'
 import { updateEach } from '../store/update-each.ts'
 import type { Change, LeaderLoop, Store, WriteView } from '../store/contract.ts'
 import { holdsLevel, planFeatureLevel, planHandover, planRoles, type RoleStep } from './role-plan.ts'
 import { writeRole } from './roles.ts'
 import { keepExistingSharing } from '../volumes/index.ts'
-import { beginGrantReviews, beginImageReviews } from '../grant-reviews.ts'
-import { moveGrantsToStacks } from '../stack-accounts.ts'
+import { beginGrantReviews, beginImageReviews } from '../access/grant-reviews.ts'
+import { moveGrantsToStacks } from '../access/stack-accounts.ts'
 import { LARGE_TRANSACTION } from '../store/limits.ts'
 
 /** Pause until a step is tried again after it failed or had to wait for a quorum. */

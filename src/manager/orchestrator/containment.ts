@@ -1,6 +1,6 @@
 /** Finishes the changes of containment that a failed call or an earlier leader has left half done. */
-import { updateOutdatedServices } from '../containment-change.ts'
-import { RoundLoop, type Cleanup } from '../round-loop.ts'
+import { updateOutdatedServices } from '../access/containment-change.ts'
+import { RoundLoop, type Cleanup } from '../loop/round-loop.ts'
 import type { Store } from '../store/index.ts'
 import type { LoopComponents } from './service-loop.ts'
 

@@ -6,7 +6,7 @@
 import { HandoverPhase, TaskState, type Task } from '../../../proto/gen/objects.ts'
 import { FINISH_TIMEOUT_MS } from '../../shared/http-routes/running-requests.ts'
 import type { LeaderLoop, ReadView } from '../store/index.ts'
-import { findMoveCheck, type ClusterUsage } from '../usage.ts'
+import { findMoveCheck, type ClusterUsage } from '../loop/usage.ts'
 import { createKeyedLoop, type KeyedDecision } from './keyed-loop.ts'
 import type { LoopComponents } from './service-loop.ts'
 import type { StoreStep } from './steps.ts'

@@ -1,6 +1,6 @@
 /** Global services: one task on every eligible node. The slot key is the node's id. */
 import { TaskState, type Task } from '../../../proto/gen/objects.ts'
-import { effectiveMode } from '../service-state.ts'
+import { effectiveMode } from '../facts/service-state.ts'
 import type { LeaderLoop } from '../store/index.ts'
 import { eligibility } from '../task-rules/eligibility.ts'
 import { isBeingEmptied, listEarlyLeavers } from '../task-rules/departure.ts'

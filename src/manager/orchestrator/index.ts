@@ -25,7 +25,7 @@ import { MoveLoop } from './move-loop.ts'
 import { createOrphanMarker, createTaskReaper } from './reaper.ts'
 import { createReplicatedOrchestrator } from './replicated.ts'
 import type { LoopComponents } from './service-loop.ts'
-import type { ClusterUsage } from '../usage.ts'
+import type { ClusterUsage } from '../loop/usage.ts'
 import { createSupervisionLoop } from './supervision-loop.ts'
 
 export interface OrchestrationComponents extends LoopComponents {

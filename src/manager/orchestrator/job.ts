@@ -1,6 +1,6 @@
 /** Replicated and global jobs. Each slot of a job runs to completion once per iteration. */
 import { TaskState, type Service, type Task } from '../../../proto/gen/objects.ts'
-import { effectiveMode } from '../service-state.ts'
+import { effectiveMode } from '../facts/service-state.ts'
 import type { LeaderLoop } from '../store/index.ts'
 import { eligibility } from '../task-rules/eligibility.ts'
 import { isRelevant, leaveNode } from './eligibility.ts'

@@ -1,6 +1,6 @@
 /** A loop that decides on each task, node or service in a transaction of its own. Commits and timers mark keys. */
 import type { FaultObject } from '../../shared/base/faults.ts'
-import { RoundLoop, whenAllEnded, type Cleanup } from '../round-loop.ts'
+import { RoundLoop, whenAllEnded, type Cleanup } from '../loop/round-loop.ts'
 import type { Change, LeaderLoop, ReadView, WriteView } from '../store/index.ts'
 import type { LoopComponents } from './service-loop.ts'
 import { applySteps, type StoreStep } from './steps.ts'

@@ -2,7 +2,7 @@
 import { TaskState, type Service, type Task } from '../../../proto/gen/objects.ts'
 import { isServer } from '../../shared/service-spec/process.ts'
 import { toSpreadPath, type SpreadPath } from '../placement/index.ts'
-import { effectiveMode } from '../service-state.ts'
+import { effectiveMode } from '../facts/service-state.ts'
 import type { LeaderLoop } from '../store/index.ts'
 import { keepsData } from '../volumes/index.ts'
 import { removalOrder, takeFreeSlot, type SlotState } from './scale.ts'

@@ -3,7 +3,7 @@
  * failovers of volumes read what this loop stores. See docs/design/shutdown.md.
  */
 import type { Node } from '../../../proto/gen/objects.ts'
-import { RoundLoop, type Cleanup } from '../round-loop.ts'
+import { RoundLoop, type Cleanup } from '../loop/round-loop.ts'
 import type { ReadView, WriteView } from '../store/index.ts'
 import { hasAnnouncedShutdown, isAwaitedByCluster, mayBeRebooting } from '../task-rules/shutdown.ts'
 import { isLost } from '../task-rules/task-life.ts'

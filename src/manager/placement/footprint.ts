@@ -6,7 +6,7 @@
  */
 import type { Estimate_Amounts as Amounts, Service, Task, TaskSpec } from '../../../proto/gen/objects.ts'
 import { STACK_LABEL } from '../../shared/base/stack-labels.ts'
-import { findPreviewSource } from '../previews.ts'
+import { findPreviewSource } from '../facts/previews.ts'
 import type { ReadView } from '../store/index.ts'
 
 const MIB = 2 ** 20

@@ -15,7 +15,7 @@ import {
   listReceivers,
 } from '../../shared/replication/index.ts'
 import type { RaftNode } from '../raft/contract.ts'
-import { RoundLoop, whenAllEnded, type Cleanup } from '../round-loop.ts'
+import { RoundLoop, whenAllEnded, type Cleanup } from '../loop/round-loop.ts'
 import { volumeKeys, type ReadView, type Store, type WriteView } from '../store/index.ts'
 import { abortOperation, startOperation } from '../volumes/operations.ts'
 import { createUserFinder, describeNodes, findGroups, isReplicated, toGroup, type ReviewContext } from './groups.ts'

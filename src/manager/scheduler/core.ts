@@ -15,7 +15,7 @@ import {
 } from '../../../proto/gen/objects.ts'
 import type { NodeSample } from '../../../proto/gen/usage.ts'
 import type { TaskCause } from '../../shared/causes/tasks.ts'
-import { effectiveMode } from '../service-state.ts'
+import { effectiveMode } from '../facts/service-state.ts'
 import { UNBOUND, type Binding } from '../volumes/index.ts'
 import { needsRoom } from '../task-rules/predecessor.ts'
 import { RoomBackoffs } from './backoffs.ts'

@@ -8,7 +8,7 @@ import type { Random } from '../../shared/base/random.ts'
 import { listDataMounts } from '../../shared/service-spec/data-mounts.ts'
 import { chooseHostname } from '../identity/index.ts'
 import { NO_SAMPLES, takesTasks } from '../placement/index.ts'
-import { RoundLoop, whenAllEnded, type Cleanup } from '../round-loop.ts'
+import { RoundLoop, whenAllEnded, type Cleanup } from '../loop/round-loop.ts'
 import {
   MAX_TRANSACTION_CHANGES,
   type Change,
@@ -18,7 +18,7 @@ import {
   type Store,
   type WriteView,
 } from '../store/index.ts'
-import type { SampleFeed } from '../usage.ts'
+import type { SampleFeed } from '../loop/usage.ts'
 import { bindingOf, claimVolumes, hasRemoteDatabase, findEarlierDatabase } from '../volumes/index.ts'
 import { SchedulerCore, type Assignment, type Decisions, type Refusal } from './core.ts'
 import { needsRoom } from '../task-rules/predecessor.ts'

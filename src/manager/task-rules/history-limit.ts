@@ -1,7 +1,7 @@
 /** Says how many ended tasks each slot keeps. Pure. */
 import type { Cluster, Service } from '../../../proto/gen/objects.ts'
 import { DEFAULT_HISTORY_LIMIT } from '../../shared/base/cluster-defaults.ts'
-import { isBeingReleased } from '../service-state.ts'
+import { isBeingReleased } from '../facts/service-state.ts'
 import type { ReadView } from '../store/index.ts'
 
 /**

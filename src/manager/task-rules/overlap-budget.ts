@@ -1,7 +1,7 @@
 /** Finds the services whose new task cannot run beside the old one, because no node has the memory. */
 import type { Service, Task } from '../../../proto/gen/objects.ts'
 import { computeBalance, ESTIMATE_MARGIN, findFootprint, refusalOn, type SamplesByNode } from '../placement/index.ts'
-import { isOfPreview } from '../service-state.ts'
+import { isOfPreview } from '../facts/service-state.ts'
 import type { ReadView } from '../store/index.ts'
 import { shouldRun, mayRun } from './task-life.ts'
 

@@ -5,9 +5,9 @@
 import { ReleaseOrigin, type ReleaseService, type Service, type TaskLinks } from '../../../proto/gen/objects.ts'
 import { nameOf } from '../../shared/access/index.ts'
 import { STACK_LABEL } from '../../shared/base/stack-labels.ts'
-import { hasRoutes } from '../http-services.ts'
+import { hasRoutes } from '../http-routes/http-services.ts'
 import type { ReadView } from '../store/index.ts'
-import { listServices } from '../stack-index.ts'
+import { listServices } from '../facts/stack-index.ts'
 import { newestFirst } from './task-life.ts'
 
 const stackOf = ({ spec }: Service): string => spec?.annotations?.labels[STACK_LABEL] ?? ''

@@ -1,7 +1,7 @@
 /** Ends the one-off task of a run. See docs/design/runs.md. Pure. */
 import { TaskState } from '../../../proto/gen/objects.ts'
 import { hasRunEnded } from '../../shared/service-spec/runs.ts'
-import type { OneOffTask } from '../service-state.ts'
+import type { OneOffTask } from '../facts/service-state.ts'
 import type { WriteView } from '../store/index.ts'
 import { findOwnGraceMs } from './stop-timeout.ts'
 

@@ -1,7 +1,7 @@
 /** Decides from a service's file and image whether it is meant to keep running. Pure. See docs/design/replicas.md. */
 import { RestartCondition, type Service, type ServiceSpec } from '../../../proto/gen/objects.ts'
 import { wantsRoutes } from '../../shared/http-routes/index.ts'
-import { containerOf } from '../service-state.ts'
+import { containerOf } from '../facts/service-state.ts'
 import type { ReadView } from '../store/index.ts'
 import { runsDatabase } from '../volumes/index.ts'
 import { wasAlwaysRestarted } from './exit-marks.ts'

@@ -3,7 +3,7 @@ import { PublishMode, type ReleaseService, type Service } from '../../../proto/g
 import { nameOf } from '../../shared/access/index.ts'
 import { stackOf } from '../../shared/base/stack-labels.ts'
 import { wantsRoutes } from '../../shared/http-routes/index.ts'
-import { isOnHostNetwork } from '../http-services.ts'
+import { isOnHostNetwork } from '../http-routes/http-services.ts'
 import { NO_SAMPLES } from '../placement/index.ts'
 import type { ReadView } from '../store/index.ts'
 import { runsDatabase, writableMounts } from '../volumes/index.ts'

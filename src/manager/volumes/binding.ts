@@ -11,7 +11,7 @@ import {
 import type { TaskCause, TaskError } from '../../shared/causes/tasks.ts'
 import { explainSecondReplica, SHARED_LABEL } from '../../shared/service-spec/databases.ts'
 import { belongsOn, takesTasks } from '../placement/index.ts'
-import { effectiveMode } from '../service-state.ts'
+import { effectiveMode } from '../facts/service-state.ts'
 import { volumeKeys, type ReadView, type WriteView } from '../store/index.ts'
 import { findLoneVolume, findRemoteServer } from './databases.ts'
 import { traitsOf } from './drivers.ts'

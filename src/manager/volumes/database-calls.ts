@@ -4,7 +4,7 @@ import { Task, type Node, type ServiceSpec } from '../../../proto/gen/objects.ts
 import type { UpgradePlan, VolumesService } from '../../../proto/gen/volumes.ts'
 import { permissionDenied } from '../../shared/base/errors.ts'
 import type { RpcCaller, Handlers } from '../rpc/contract.ts'
-import { containerOf } from '../service-state.ts'
+import { containerOf } from '../facts/service-state.ts'
 import type { ReadView, Store } from '../store/index.ts'
 import { recordPlaces } from './places.ts'
 import { findTaskContainment } from '../../shared/access/index.ts'

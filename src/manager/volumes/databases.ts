@@ -23,7 +23,7 @@ import {
 } from '../../shared/service-spec/databases.ts'
 import { isSlotVolume } from '../../shared/service-spec/slot-volumes.ts'
 import { hasProcess } from '../../shared/service-spec/process.ts'
-import { containerOf, effectiveMode } from '../service-state.ts'
+import { containerOf, effectiveMode } from '../facts/service-state.ts'
 import { MAX_TRANSACTION_CHANGES, type ReadView, type WriteView } from '../store/index.ts'
 import { traitsOf } from './drivers.ts'
 import {

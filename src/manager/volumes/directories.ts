@@ -8,7 +8,7 @@ import { PublishMode, ReleaseState, Service, type ServiceSpec, type Volume } fro
 import { ownerOf } from '../../shared/base/stack-labels.ts'
 import { listConditions } from '../../shared/causes/conditions.ts'
 import { belongsOn, takesTasks } from '../placement/index.ts'
-import { listOwned } from '../stack-index.ts'
+import { listOwned } from '../facts/stack-index.ts'
 import type { ReadView } from '../store/index.ts'
 import { hasSeveralTasks, listDataDirectories } from './databases.ts'
 import { movePolicyOf, servicesUsing, trackedMounts, writableMounts } from './mounts.ts'

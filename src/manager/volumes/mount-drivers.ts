@@ -4,7 +4,7 @@
  */
 import { MountType, type Driver, type Mount, type Service, type Volume } from '../../../proto/gen/objects.ts'
 import { failedPrecondition } from '../../shared/base/errors.ts'
-import { containerOf } from '../service-state.ts'
+import { containerOf } from '../facts/service-state.ts'
 import { volumeKeys, type ReadView } from '../store/index.ts'
 import { traitsOf } from './drivers.ts'
 import { toVolumeReference } from './find.ts'

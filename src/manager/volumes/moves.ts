@@ -3,7 +3,7 @@ import { NodeState, TaskState, type Node, type Service, type Task, type Volume }
 import { hasPlugin } from '../../shared/service-spec/plugin-names.ts'
 import { CONDITIONS, findBlockingCondition } from '../../shared/causes/conditions.ts'
 import { belongsOn, computeBalance, findFootprint, NO_SAMPLES, refusalOfAll, takesTasks } from '../placement/index.ts'
-import { containerOf } from '../service-state.ts'
+import { containerOf } from '../facts/service-state.ts'
 import { volumeKeys, type ReadView, type WriteView } from '../store/index.ts'
 import { traitsOf } from './drivers.ts'
 import { mayLeaveData } from './leaving.ts'

@@ -18,7 +18,7 @@ import {
 import { ownerOf } from '../../shared/base/stack-labels.ts'
 import { findServiceDatabase, needsPeers } from '../../shared/service-spec/databases.ts'
 import { belongsOn } from '../placement/index.ts'
-import { isPreview } from '../previews.ts'
+import { isPreview } from '../facts/previews.ts'
 import type { ReadView } from '../store/index.ts'
 import { hasSeveralTasks, runsDatabase } from './databases.ts'
 import { servicesUsing } from './mounts.ts'

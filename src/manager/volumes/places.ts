@@ -15,7 +15,7 @@ import {
 import type { PlaceReport } from '../../../proto/gen/volumes.ts'
 import { resolvePath } from '../../shared/base/clean-path.ts'
 import { DATABASES, needsPeers } from '../../shared/service-spec/databases.ts'
-import { listLeftDirectories } from '../left-directories.ts'
+import { listLeftDirectories } from '../facts/left-directories.ts'
 import { belongsOn, takesTasks } from '../placement/index.ts'
 import type { ReadView, WriteView } from '../store/index.ts'
 import { hasSeveralTasks } from './databases.ts'

@@ -11,7 +11,7 @@ import {
 } from '../../shared/service-spec/data-mounts.ts'
 import { DATABASES, toServer } from '../../shared/service-spec/databases.ts'
 import { belongsOn } from '../placement/index.ts'
-import { containerOf } from '../service-state.ts'
+import { containerOf } from '../facts/service-state.ts'
 import { volumeKeys, type ReadView } from '../store/index.ts'
 import { hostnameOf } from './binding.ts'
 import { describeLostData, runsDatabase } from './databases.ts'

@@ -21,7 +21,7 @@ import { GLOBAL_SLOT, MOVE_LABEL } from './mounts.ts'
 import { isAlive } from './moves.ts'
 import { isRestore } from './operations.ts'
 import { POINTS_LABEL } from './origin.ts'
-import { TASK_MOVE_LABEL } from '../service-state.ts'
+import { TASK_MOVE_LABEL } from '../facts/service-state.ts'
 
 const LISTED_NAMES = 20
 /** A smaller lag is not reported, because a replica is normally one period plus one transfer behind. */

@@ -4,7 +4,7 @@ import { SCRATCH_LABEL } from '../../shared/api-types/slot-volumes.ts'
 import { findServiceDatabase, SHARED_LABEL } from '../../shared/service-spec/databases.ts'
 import { listDroppedSlotVolumes } from '../../shared/service-spec/slot-volumes.ts'
 import { warnOfDockerFiles } from '../../shared/volumes/docker-root.ts'
-import { containerOf } from '../service-state.ts'
+import { containerOf } from '../facts/service-state.ts'
 import type { ReadView } from '../store/index.ts'
 import {
   findLoneVolume,

@@ -2,7 +2,7 @@
 import type { Service, Volume } from '../../../proto/gen/objects.ts'
 import { nameOf } from '../../shared/access/index.ts'
 import { findServiceDatabase } from '../../shared/service-spec/databases.ts'
-import { containerOf, isJobMode } from '../service-state.ts'
+import { containerOf, isJobMode } from '../facts/service-state.ts'
 import { volumeKeys, type ReadView } from '../store/index.ts'
 import { isVolumeOf, servicesUsing, slotsClaiming, toUser, writableMounts } from './mounts.ts'
 

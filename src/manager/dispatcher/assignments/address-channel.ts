@@ -2,7 +2,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import { NodeAddresses } from '../../../../proto/gen/dispatcher.ts'
 import { PortConfig, PublishMode, TaskState, type Node, type Task } from '../../../../proto/gen/objects.ts'
-import { listAddressesOf } from '../../node-addresses.ts'
+import { listAddressesOf } from '../../facts/node-addresses.ts'
 import type { Change, ReadView } from '../../store/contract.ts'
 import type { KeyedChange } from './http-channel.ts'
 

@@ -14,9 +14,9 @@ import {
   importedServices,
   listHttpSources,
   toHttpServices,
-} from '../../http-services.ts'
-import { findStage } from '../../release-stages.ts'
-import { listServices } from '../../stack-index.ts'
+} from '../../http-routes/http-services.ts'
+import { findStage } from '../../facts/release-stages.ts'
+import { listServices } from '../../facts/stack-index.ts'
 import type { Change, ObjectKind, ReadView } from '../../store/contract.ts'
 import { Handovers } from './handovers.ts'
 import type { Attempt } from './omissions.ts'

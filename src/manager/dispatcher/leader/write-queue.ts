@@ -13,7 +13,7 @@ import type { Clock, Timer } from '../../../shared/base/clock.ts'
 import { hasCode, messageOf } from '../../../shared/base/errors.ts'
 import type { FaultObject } from '../../../shared/base/faults.ts'
 import type { Logger } from '../../../shared/base/logger.ts'
-import { whenAllEnded } from '../../round-loop.ts'
+import { whenAllEnded } from '../../loop/round-loop.ts'
 import type { Store, WriteView } from '../../store/contract.ts'
 import { writeNode, writeStatus, type NodeWrite } from './writes.ts'
 

@@ -5,12 +5,12 @@ import { findAccount, PREVIEW_GRANTS, stackAccountId } from '../../../shared/acc
 import { EssaimError } from '../../../shared/base/errors.ts'
 import { ownerOf } from '../../../shared/base/stack-labels.ts'
 import { checkUnused } from '../../control/networks.ts'
-import { putStackAccount } from '../../stack-accounts.ts'
+import { putStackAccount } from '../../access/stack-accounts.ts'
 import { removeVolume } from '../../control/volumes.ts'
 import { listReleases, removeRelease } from '../releases/model/records.ts'
-import { removeService } from '../../service-versions.ts'
+import { removeService } from '../../task-rules/service-versions.ts'
 import type { ReadView, WriteView } from '../../store/index.ts'
-import { listOwned } from '../../stack-index.ts'
+import { listOwned } from '../../facts/stack-index.ts'
 import { forgetTags } from '../releases/model/tags.ts'
 
 const MAX_TASKS = 20

@@ -2,7 +2,7 @@
 import type { DeliveryStep } from '../../../../proto/gen/builds.ts'
 import { ReleaseImages, type ImageBuild, type Release, type ServiceSpec } from '../../../../proto/gen/objects.ts'
 import { imagesIn, nameOf } from '../../../shared/access/index.ts'
-import { containerOf } from '../../service-state.ts'
+import { containerOf } from '../../facts/service-state.ts'
 import type { ReadView, WriteView } from '../../store/index.ts'
 import { listComparisons } from './hidden-files.ts'
 import { withBuiltImages } from './images.ts'

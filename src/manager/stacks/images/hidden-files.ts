@@ -6,7 +6,7 @@ import { DATA_LABEL, SCRATCH_LABEL } from '../../../shared/api-types/slot-volume
 import { toSafeText } from '../../../shared/base/safe-text.ts'
 import { BUILT_PREFIX } from '../../../shared/releases/built-images.ts'
 import { listLabelledPaths, listSlotPaths } from '../../../shared/service-spec/slot-volumes.ts'
-import { containerOf } from '../../service-state.ts'
+import { containerOf } from '../../facts/service-state.ts'
 import type { ReadView, WriteView } from '../../store/index.ts'
 
 /** The notes of later steps need room too. */

@@ -2,7 +2,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import { ReleaseState, type ImageBuild, type Release } from '../../../../proto/gen/objects.ts'
 import { imagesIn } from '../../../shared/access/index.ts'
-import { isJobMode } from '../../service-state.ts'
+import { isJobMode } from '../../facts/service-state.ts'
 import type { ReadView, Store } from '../../store/index.ts'
 import { digestIn } from '../../../shared/releases/built-images.ts'
 import { listSpare } from './kept.ts'

@@ -21,15 +21,15 @@ import {
 import { inStack, mayDeploy } from '../../../shared/access/index.ts'
 import { toUploadScope } from '../../../shared/releases/built-images.ts'
 import { permissionDenied } from '../../../shared/base/errors.ts'
-import { listAddressesOf } from '../../node-addresses.ts'
-import { isPreview } from '../../previews.ts'
+import { listAddressesOf } from '../../facts/node-addresses.ts'
+import { isPreview } from '../../facts/previews.ts'
 import { defineSelection, type ReadView, type WriteView } from '../../store/index.ts'
 import { chooseBuildNode, type BuildPlace } from './builders.ts'
 import { planDelivery } from './delivery.ts'
 import { noteHiddenFiles } from './hidden-files.ts'
 import { endImages, imagesOfStack, listParents } from './images.ts'
 import { architectureOf, listKeepingManagers, listKeepingWorkers } from './nodes.ts'
-import { containerOf } from '../../service-state.ts'
+import { containerOf } from '../../facts/service-state.ts'
 
 /** Once a release has this many notes, the warnings of its builds are only in their log. */
 const MAX_NOTES = 30

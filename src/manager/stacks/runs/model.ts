@@ -16,7 +16,7 @@ import { checkReferences } from '../../control/dependencies.ts'
 import type { ReadView } from '../../store/index.ts'
 import { findCommand, listSince } from '../releases/model/commands.ts'
 import { contentOf, findService, isVerified, listReleases, releaseId } from '../releases/model/records.ts'
-import { listServices } from '../../stack-index.ts'
+import { listServices } from '../../facts/stack-index.ts'
 
 export interface TaskModel {
   readonly spec: ServiceSpec & { readonly task: TaskSpec }

@@ -8,7 +8,7 @@ import { findTaskCause } from '../../../shared/causes/tasks.ts'
 import { isHeldBack } from '../../../shared/service-spec/databases.ts'
 import { formatRestriction } from '../../../shared/causes/restrictions.ts'
 import { parsePolicies } from '../../automation/policy.ts'
-import type { OneOffTask } from '../../service-state.ts'
+import type { OneOffTask } from '../../facts/service-state.ts'
 import type { ReadView } from '../../store/index.ts'
 import { staysFinished } from '../../task-rules/exit-marks.ts'
 import { createdAtMs, isDead, isDrained, isLost, isStuck, stateOf } from '../../task-rules/task-life.ts'
@@ -16,7 +16,7 @@ import { hostnameOf, standingOf } from '../../volumes/index.ts'
 import { referenceOf, serviceNameOf } from '../../volumes/mounts.ts'
 import { observe } from '../releases/model/observe.ts'
 import { findService, listReleases, stackOfSpec } from '../releases/model/records.ts'
-import { listServices } from '../../stack-index.ts'
+import { listServices } from '../../facts/stack-index.ts'
 
 /** A task that gets no node within this time is stopped, and reports the scheduler's reason. */
 const PLACEMENT_LIMIT_MS = 30_000

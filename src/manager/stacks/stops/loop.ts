@@ -2,7 +2,7 @@
 import { ServiceStop, type Service, type Task } from '../../../../proto/gen/objects.ts'
 import type { Clock } from '../../../shared/base/clock.ts'
 import type { Logger } from '../../../shared/base/logger.ts'
-import { RoundLoop, whenAllEnded, type Cleanup } from '../../round-loop.ts'
+import { RoundLoop, whenAllEnded, type Cleanup } from '../../loop/round-loop.ts'
 import type { Change, Store, WriteView } from '../../store/index.ts'
 import { stackOf } from '../../../shared/base/stack-labels.ts'
 import { listEndedTasks, runAgain, withStart } from '../../task-rules/ended.ts'

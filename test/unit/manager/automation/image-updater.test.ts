@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Release } from '../../../../proto/gen/objects.ts'
 import { STACK_LABEL } from '../../../../src/shared/base/stack-labels.ts'
-import { containerOf } from '../../../../src/manager/service-state.ts'
+import { containerOf } from '../../../../src/manager/facts/service-state.ts'
 import { BROKEN, image, imageOf, JOB, Leader, replicated, ROUTE, specOf, withImage } from './leader.ts'
 
 const OFTEN = { 'essaim.update': '5s' }

@@ -21,7 +21,7 @@ import { createWebhookHandlers, webhookHandlers } from '../../../../src/manager/
 import { UsageTable } from '../../../../src/manager/dispatcher/usage.ts'
 import { createOrchestration } from '../../../../src/manager/orchestrator/index.ts'
 import { createScheduler } from '../../../../src/manager/scheduler/index.ts'
-import { containerOf } from '../../../../src/manager/service-state.ts'
+import { containerOf } from '../../../../src/manager/facts/service-state.ts'
 import type { LeaderLoop } from '../../../../src/manager/store/index.ts'
 import { ManualClock } from '../../../kit/manual-clock.ts'
 import { memoryStore } from '../control/cluster.ts'

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ControlService, UpdateHttpRequest, type HttpState } from '../../../../proto/gen/control.ts'
-import { httpListeners } from '../../../../src/manager/http-services.ts'
+import { httpListeners } from '../../../../src/manager/http-routes/http-services.ts'
 import { isAddressRange } from '../../../../src/shared/http-routes/index.ts'
 import { ReleaseScene } from '../../../sim/release-scene.ts'
 

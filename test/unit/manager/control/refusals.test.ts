@@ -10,7 +10,7 @@ import {
 } from '../../../../proto/gen/objects.ts'
 import type { WatchEvent } from '../../../../proto/gen/control.ts'
 import { EssaimError } from '../../../../src/shared/base/errors.ts'
-import { containerOf } from '../../../../src/manager/service-state.ts'
+import { containerOf } from '../../../../src/manager/facts/service-state.ts'
 import { makeNode } from '../scheduler/builders.ts'
 import { call, serviceSpec, startCluster, type TestCluster } from './cluster.ts'
 

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { NodeAvailability } from '../../../../proto/gen/objects.ts'
-import { containerOf } from '../../../../src/manager/service-state.ts'
+import { containerOf } from '../../../../src/manager/facts/service-state.ts'
 import { withContainer } from '../../../../src/manager/stacks/releases/model/specs.ts'
 import { listQuestions, toApply, toDeployment } from './projects.ts'
 import { grant, Team } from './team.ts'

@@ -3,7 +3,7 @@ import { ControlService } from '../../../../proto/gen/control.ts'
 import { ReleaseRequest, type ReleaseReply } from '../../../../proto/gen/releases.ts'
 import { desiredStackFromJson } from '../../../../src/api/convert/releases.ts'
 import { serviceSpecToJson } from '../../../../src/api/convert/services.ts'
-import { containerOf } from '../../../../src/manager/service-state.ts'
+import { containerOf } from '../../../../src/manager/facts/service-state.ts'
 import { describeKeptValues } from '../../../../src/manager/stacks/releases/model/kept-values.ts'
 import {
   findRunningContent,

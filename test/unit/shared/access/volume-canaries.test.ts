@@ -24,7 +24,7 @@ import {
 import { CreateRunRequest } from '../../../../proto/gen/runs.ts'
 import { AbsentVolume, FoundVolume } from '../../../../proto/gen/volumes.ts'
 import { startRestore } from '../../../../src/manager/backup/restores.ts'
-import { containerOf } from '../../../../src/manager/service-state.ts'
+import { containerOf } from '../../../../src/manager/facts/service-state.ts'
 import { isOpen } from '../../../../src/manager/stacks/releases/model/open-work.ts'
 import { withContainer } from '../../../../src/manager/stacks/releases/model/specs.ts'
 import type { WriteView } from '../../../../src/manager/store/index.ts'

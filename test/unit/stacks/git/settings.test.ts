@@ -8,7 +8,7 @@ import { seededRandom } from '../../../../src/shared/base/random.ts'
 import { selectHeads } from '../../../../src/stacks/git/repository.ts'
 import { gitHandlers } from '../../../../src/manager/stacks/git/handlers.ts'
 import { recordRelease } from '../../../../src/manager/stacks/git/index.ts'
-import { markDelegated, putStackAccount } from '../../../../src/manager/stack-accounts.ts'
+import { markDelegated, putStackAccount } from '../../../../src/manager/access/stack-accounts.ts'
 import { findAccount } from '../../../../src/shared/access/index.ts'
 import { call, startCluster } from '../../manager/control/cluster.ts'
 

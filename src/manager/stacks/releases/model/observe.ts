@@ -33,7 +33,7 @@ import {
 } from '../../../task-rules/task-life.ts'
 import { shouldRun, mayRun, newestFirst, stateOf } from '../../../task-rules/task-life.ts'
 import { belongsOn, takesTasks } from '../../../placement/index.ts'
-import { effectiveMode } from '../../../service-state.ts'
+import { effectiveMode } from '../../../facts/service-state.ts'
 import type { ReadView } from '../../../store/index.ts'
 import { chooseHealthDeadlineMs } from '../../../task-rules/supervision.ts'
 import { findService, listReleases } from './records.ts'

@@ -13,8 +13,8 @@ import type { Release, ReleaseService, Service, ServiceSpec } from '../../../../
 import { STACK_LABEL } from '../../../../shared/base/stack-labels.ts'
 import { listSlotPaths, withoutSlotVolumes } from '../../../../shared/service-spec/slot-volumes.ts'
 import { isSameService } from '../../../task-rules/same-spec.ts'
-import { containerOf } from '../../../service-state.ts'
-import { withRunningState } from '../../../service-versions.ts'
+import { containerOf } from '../../../facts/service-state.ts'
+import { withRunningState } from '../../../task-rules/service-versions.ts'
 import { MAX_TRANSACTION_BYTES, type ReadView, type WriteView } from '../../../store/index.ts'
 
 const KEPT_RELEASES = 10

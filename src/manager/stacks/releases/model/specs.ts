@@ -15,7 +15,7 @@ import { withDefaults } from '../../../../shared/service-spec/defaults.ts'
 import { SERVICE } from '../../../../shared/service-spec/service.ts'
 import { parsePolicies } from '../../../automation/policy.ts'
 import { shorten } from '../../../history/changes.ts'
-import { containerOf, isJobMode } from '../../../service-state.ts'
+import { containerOf, isJobMode } from '../../../facts/service-state.ts'
 import type { ReadView } from '../../../store/index.ts'
 import { writableMounts } from '../../../volumes/index.ts'
 

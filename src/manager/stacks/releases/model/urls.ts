@@ -3,9 +3,9 @@ import { PortProtocol, TaskState, type Release, type Service } from '../../../..
 import { joinHostPort } from '../../../../shared/base/host-port.ts'
 import type { ReleasePort } from '../../../../shared/api-types/releases.ts'
 import { hostsOf, sourcesOfServices, wantsRoutes } from '../../../../shared/http-routes/index.ts'
-import { hasRoutes, importedServices, toHttpServices } from '../../../http-services.ts'
+import { hasRoutes, importedServices, toHttpServices } from '../../../http-routes/http-services.ts'
 import type { ReadView } from '../../../store/index.ts'
-import { listServices } from '../../../stack-index.ts'
+import { listServices } from '../../../facts/stack-index.ts'
 import { contentOf, isVerified, listReleases } from './records.ts'
 
 /** `essaim http ls` shows the URLs beyond this limit. */

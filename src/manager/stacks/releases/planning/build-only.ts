@@ -2,7 +2,7 @@
 import { StepKind, type ImageBuild } from '../../../../../proto/gen/objects.ts'
 import { DesiredStack } from '../../../../../proto/gen/releases.ts'
 import { isShippedPlaceholder } from '../../../../shared/releases/built-images.ts'
-import { listServices } from '../../../stack-index.ts'
+import { listServices } from '../../../facts/stack-index.ts'
 import { findPresentBuild, planBuilds } from '../../images/index.ts'
 import { newStep } from '../model/records.ts'
 import { findRunningContent, readRecord } from '../model/variable-record.ts'

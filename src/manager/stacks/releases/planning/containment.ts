@@ -9,8 +9,8 @@ import {
 } from '../../../../shared/access/index.ts'
 import { ownerOf } from '../../../../shared/base/stack-labels.ts'
 import type { ReleaseEffect } from '../../../../shared/risks/index.ts'
-import { isPreview } from '../../../previews.ts'
-import { containerOf } from '../../../service-state.ts'
+import { isPreview } from '../../../facts/previews.ts'
+import { containerOf } from '../../../facts/service-state.ts'
 import type { ReadView } from '../../../store/index.ts'
 import { trackedMounts } from '../../../volumes/index.ts'
 

@@ -17,7 +17,7 @@ import { startRestore } from '../../../backup/restores.ts'
 import type { ReadView } from '../../../store/index.ts'
 import { listMigrationRuns } from '../../../volumes/index.ts'
 import { mayBeUnsaved, UNSAVED } from '../../../volumes/writers.ts'
-import { listServices } from '../../../stack-index.ts'
+import { listServices } from '../../../facts/stack-index.ts'
 import { choosePoints, OTHER_SOURCES, refuse } from './choose-points.ts'
 import {
   toRemainingMigration,

@@ -5,7 +5,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import { ReleaseOrigin, ReleaseState, type ReleaseContent } from '../../../../../proto/gen/objects.ts'
 import type { ReleaseService } from '../../../../../proto/gen/objects.ts'
-import { containerOf } from '../../../service-state.ts'
+import { containerOf } from '../../../facts/service-state.ts'
 import { contentOf, listReleases } from '../model/records.ts'
 import type { Writer } from '../model/writes.ts'
 

@@ -2,7 +2,7 @@
 import type { Service } from '../../../../../proto/gen/objects.ts'
 import type { DesiredStack } from '../../../../../proto/gen/releases.ts'
 import { nameOf } from '../../../../shared/access/index.ts'
-import { listServices } from '../../../stack-index.ts'
+import { listServices } from '../../../facts/stack-index.ts'
 import type { ReadView } from '../../../store/index.ts'
 import { isDead } from '../../../task-rules/task-life.ts'
 import { lackedWorkingVersion, readEarlierState, tracksUnverified } from '../model/unverified.ts'

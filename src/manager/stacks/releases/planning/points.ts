@@ -2,7 +2,7 @@
 import { MountType, PointFailure, ReleasePoint, StepKind } from '../../../../../proto/gen/objects.ts'
 import type { ReleaseService, ReleaseStep, Volume } from '../../../../../proto/gen/objects.ts'
 import { newClusterObjectId } from '../../../../shared/base/ids.ts'
-import { isPreview } from '../../../previews.ts'
+import { isPreview } from '../../../facts/previews.ts'
 import { findPointObstacle, isAwaited, POINTS_LABEL, type PointObstacle } from '../../../volumes/index.ts'
 import { isOtherServer } from '../model/databases.ts'
 import type { Draft } from './draft.ts'

@@ -1,11 +1,11 @@
 /** Protects the routes of a stack from the removal of a service that they need. */
 import type { Service } from '../../../../../proto/gen/objects.ts'
 import { nameOf } from '../../../../shared/access/index.ts'
-import { hasRoutes } from '../../../http-services.ts'
+import { hasRoutes } from '../../../http-routes/http-services.ts'
 import type { ReadView } from '../../../store/index.ts'
 import { findLinks, listNeededServices } from '../../../task-rules/route-needs.ts'
 import { isServing } from '../../../task-rules/task-life.ts'
-import { listServices } from '../../../stack-index.ts'
+import { listServices } from '../../../facts/stack-index.ts'
 import type { Draft } from './draft.ts'
 import { runsOnce } from '../model/specs.ts'
 

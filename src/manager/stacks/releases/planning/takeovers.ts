@@ -3,10 +3,10 @@ import { PublishMode, type PortConfig, type ReleaseService, type Service } from 
 import type { DesiredStack } from '../../../../../proto/gen/releases.ts'
 import { isDelegated, nameOf } from '../../../../shared/access/index.ts'
 import { ownerOf } from '../../../../shared/base/stack-labels.ts'
-import { nextSpecVersion } from '../../../service-state.ts'
-import { removeService, writeService } from '../../../service-versions.ts'
+import { nextSpecVersion } from '../../../facts/service-state.ts'
+import { removeService, writeService } from '../../../task-rules/service-versions.ts'
 import type { WriteView } from '../../../store/index.ts'
-import { listPublishers } from '../../../published-ports.ts'
+import { listPublishers } from '../../../facts/published-ports.ts'
 import type { Draft } from './draft.ts'
 
 /**

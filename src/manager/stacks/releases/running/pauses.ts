@@ -1,6 +1,6 @@
 /** Tells the user for how long an update has made visitors wait, and how to avoid that. */
 import { TaskState, type ReleaseStep, type Service } from '../../../../../proto/gen/objects.ts'
-import { hasRoutes } from '../../../http-services.ts'
+import { hasRoutes } from '../../../http-routes/http-services.ts'
 import { listDependentRoutes } from '../../../task-rules/route-needs.ts'
 import { stateOf } from '../../../task-rules/task-life.ts'
 import { isStartFirst } from '../../../task-rules/update-status.ts'

@@ -5,7 +5,7 @@ import { type ReleaseCause, formatPublicCause } from '../../../../shared/causes/
 import { findTaskCause } from '../../../../shared/causes/tasks.ts'
 import { listRuns } from '../../../../shared/service-spec/process.ts'
 import { parsePolicies } from '../../../automation/policy.ts'
-import { listServices } from '../../../stack-index.ts'
+import { listServices } from '../../../facts/stack-index.ts'
 import { CRASHES_AT_FIRST_START } from '../verifying/verify.ts'
 import { findFailure, observe, type TaskCensus } from '../model/observe.ts'
 import { awaitsOldPages } from '../verifying/pages.ts'

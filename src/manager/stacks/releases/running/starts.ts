@@ -1,6 +1,6 @@
 /** Carries out a deployment that only starts replicas. It needs no release, because there is nothing to roll back. */
 import { nameOf } from '../../../../shared/access/index.ts'
-import { listServices } from '../../../stack-index.ts'
+import { listServices } from '../../../facts/stack-index.ts'
 import { recordStart } from '../../stops/commands.ts'
 import { readDependencies } from '../../stops/selection.ts'
 import { actorOf, type Writer } from '../model/writes.ts'

@@ -4,7 +4,7 @@
  */
 import type { Service } from '../../../../../proto/gen/objects.ts'
 import { listRoutedPorts, listTargetPorts } from '../../../../shared/http-routes/index.ts'
-import { containerOf } from '../../../service-state.ts'
+import { containerOf } from '../../../facts/service-state.ts'
 import { amend } from '../model/writes.ts'
 import type { Run } from '../run.ts'
 

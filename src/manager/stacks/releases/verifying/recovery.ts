@@ -9,7 +9,7 @@ import {
 } from '../../../../../proto/gen/objects.ts'
 import { nameOf } from '../../../../shared/access/index.ts'
 import { findTaskCause } from '../../../../shared/causes/tasks.ts'
-import { findPhase } from '../../../release-stages.ts'
+import { findPhase } from '../../../facts/release-stages.ts'
 import { createdAtMs, stateOf } from '../../../task-rules/task-life.ts'
 import { isWorse, MIN_REQUESTS, sumResponses } from './responses.ts'
 import { describeEffect } from '../../../../shared/risks/index.ts'

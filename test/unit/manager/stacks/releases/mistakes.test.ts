@@ -6,7 +6,7 @@ import { Task, TaskState } from '../../../../../proto/gen/objects.ts'
 import type { ReleaseRequest } from '../../../../../proto/gen/releases.ts'
 import { toPlaceholder } from '../../../../../src/shared/releases/built-images.ts'
 import { withContainer } from '../../../../../src/manager/stacks/releases/model/specs.ts'
-import { containerOf } from '../../../../../src/manager/service-state.ts'
+import { containerOf } from '../../../../../src/manager/facts/service-state.ts'
 import { ReleaseScene, toRequest, toRollback, type StackSketch } from '../../../../sim/release-scene.ts'
 import { shop, startsOf, withShop } from './shop.ts'
 

@@ -5,7 +5,7 @@ import { ReleaseOrigin } from '../../../../../proto/gen/objects.ts'
 import { silentLogger } from '../../../../../src/shared/base/logger.ts'
 import { seededRandom } from '../../../../../src/shared/base/random.ts'
 import { STACK_LABEL } from '../../../../../src/shared/base/stack-labels.ts'
-import { PageQueries } from '../../../../../src/manager/page-queries.ts'
+import { PageQueries } from '../../../../../src/manager/rpc/page-queries.ts'
 import { ReleaseLoop } from '../../../../../src/manager/stacks/releases/index.ts'
 import { call, serviceSpec, startCluster } from '../../control/cluster.ts'
 

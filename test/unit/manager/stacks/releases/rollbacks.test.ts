@@ -4,7 +4,7 @@ import { test } from 'node:test'
 import { ControlService } from '../../../../../proto/gen/control.ts'
 import { ApiSettings, StoredUser } from '../../../../../proto/gen/objects.ts'
 import { ProblemsRequest, type ProblemList } from '../../../../../proto/gen/status.ts'
-import { containerOf } from '../../../../../src/manager/service-state.ts'
+import { containerOf } from '../../../../../src/manager/facts/service-state.ts'
 import {
   ReleaseScene,
   toRequest,

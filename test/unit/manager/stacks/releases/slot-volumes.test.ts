@@ -12,7 +12,7 @@ import {
 } from '../../../../../proto/gen/objects.ts'
 import { StackActionRequest } from '../../../../../proto/gen/stops.ts'
 import { adoptVolumes } from '../../../../../src/manager/stacks/releases/model/adoption.ts'
-import { containerOf } from '../../../../../src/manager/service-state.ts'
+import { containerOf } from '../../../../../src/manager/facts/service-state.ts'
 import { withContainer } from '../../../../../src/manager/stacks/releases/model/specs.ts'
 import { SLOT_VOLUMES_LEVEL } from '../../../../../src/shared/base/feature-level.ts'
 import { seededRandom } from '../../../../../src/shared/base/random.ts'

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
-import { containerOf } from '../../../../../src/manager/service-state.ts'
+import { containerOf } from '../../../../../src/manager/facts/service-state.ts'
 import { withContainer } from '../../../../../src/manager/stacks/releases/model/specs.ts'
 import { findRunningContent, readRecord } from '../../../../../src/manager/stacks/releases/model/variable-record.ts'
 import { toRollback } from '../../../../sim/release-scene.ts'

@@ -10,13 +10,13 @@ import {
   type VariableSources,
   type VariableUsage,
 } from '../../../../../shared/api-types/stack-variables.ts'
-import { containerOf } from '../../../../service-state.ts'
+import { containerOf } from '../../../../facts/service-state.ts'
 import { isSameTask } from '../../../../task-rules/same-spec.ts'
 import type { Draft } from '../draft.ts'
 import { withOmittedValues } from '../../model/kept-values.ts'
 import { contentOf, findService } from '../../model/records.ts'
 import { runsOnce, withContainer } from '../../model/specs.ts'
-import { listServices } from '../../../../stack-index.ts'
+import { listServices } from '../../../../facts/stack-index.ts'
 import { parseEnvName, VariableChange } from './change.ts'
 import { listCurrent, NO_PAYLOADS, planPayloads, withKeptFiles, withPayloads, type NewPayloads } from './payloads.ts'
 import { findRunningContent, hashValue, readRecord, type VariableRecord } from '../../model/variable-record.ts'

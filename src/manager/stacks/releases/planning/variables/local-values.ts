@@ -4,7 +4,7 @@ import { namesOf, parseKey, selectKeys, toFileKey } from '../../../../../shared/
 import type { VariableFile, VariableSources, VariableUsage } from '../../../../../shared/api-types/stack-variables.ts'
 import { escapeDollars } from '../../../../../shared/compose/interpolate.ts'
 import { toGeneralVariables } from '../../../../../shared/compose/variables/expand.ts'
-import { listServices } from '../../../../stack-index.ts'
+import { listServices } from '../../../../facts/stack-index.ts'
 import { hashValue, listDefaults, listReferencedNames, readStored } from '../../model/variable-record.ts'
 import type { StoredValues, VariableRecord } from '../../model/variable-record.ts'
 import type { Draft } from '../draft.ts'

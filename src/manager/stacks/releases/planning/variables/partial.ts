@@ -3,7 +3,7 @@ import type { DesiredStack } from '../../../../../../proto/gen/releases.ts'
 import { nameOf } from '../../../../../shared/access/index.ts'
 import type { RecordedSettings } from '../../../../../shared/api-types/stack-variables.ts'
 import { toGeneralVariables } from '../../../../../shared/compose/variables/expand.ts'
-import { listServices } from '../../../../stack-index.ts'
+import { listServices } from '../../../../facts/stack-index.ts'
 import {
   findRunningContent,
   hashValue,

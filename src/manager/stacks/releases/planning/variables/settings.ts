@@ -7,7 +7,7 @@ import {
 } from '../../../../../shared/api-types/stack-variables.ts'
 import { Expander } from '../../../../../shared/compose/variables/expand.ts'
 import type { ReadView } from '../../../../store/index.ts'
-import { listServices } from '../../../../stack-index.ts'
+import { listServices } from '../../../../facts/stack-index.ts'
 import { createExpansion } from './change.ts'
 import { findRunningContent, readRecord, readStored, type VariableRecord } from '../../model/variable-record.ts'
 

@@ -1,10 +1,10 @@
 /** Finds services of different stacks that compete for the same requests. Pure. */
-import type { Service } from '../../proto/gen/objects.ts'
-import { HostClaims, hostsOf, listRivals, sourcesOfServices } from '../shared/http-routes/index.ts'
-import type { Router, RouteSource, Term } from '../shared/http-routes/index.ts'
-import type { Competitor, RouteConflict } from '../shared/problems/index.ts'
+import type { Service } from '../../../proto/gen/objects.ts'
+import { HostClaims, hostsOf, listRivals, sourcesOfServices } from '../../shared/http-routes/index.ts'
+import type { Router, RouteSource, Term } from '../../shared/http-routes/index.ts'
+import type { Competitor, RouteConflict } from '../../shared/problems/index.ts'
 import { readableHttpServices } from './http-services.ts'
-import type { ReadView } from './store/contract.ts'
+import type { ReadView } from '../store/contract.ts'
 
 /** With `true` on either service, a route may be shared with another stack, or taken from it. */
 export const SHARED_ROUTE_LABEL = 'essaim.http.shared'

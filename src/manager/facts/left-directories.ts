@@ -3,8 +3,8 @@
  * service could otherwise start on another node, in an empty directory of the same name. Pure.
  */
 import { isDeepStrictEqual } from 'node:util'
-import { DataPlace, type Service } from '../../proto/gen/objects.ts'
-import type { ReadView, WriteView } from './store/contract.ts'
+import { DataPlace, type Service } from '../../../proto/gen/objects.ts'
+import type { ReadView, WriteView } from '../store/contract.ts'
 
 /** A node forgets the oldest directories beyond this count. */
 const MAX_LEFT_DIRECTORIES = 64

@@ -1,7 +1,7 @@
 /** Keeps the command of `--dns-provider` out of granted directories, because the leader runs it as root. */
-import type { Grant } from '../shared/access/index.ts'
-import { failedPrecondition } from '../shared/base/errors.ts'
-import { pathsOverlap } from '../shared/volumes/root-paths.ts'
+import type { Grant } from '../../shared/access/index.ts'
+import { failedPrecondition } from '../../shared/base/errors.ts'
+import { pathsOverlap } from '../../shared/volumes/root-paths.ts'
 
 /**
  * Checks that none of the grants lets a stack replace the command. Call this when either of them changes.

@@ -7,12 +7,12 @@ import {
   type ServiceSpec,
   TaskState,
   type Task,
-} from '../../proto/gen/objects.ts'
-import { isOpen } from '../shared/api-types/maintenance.ts'
-import { ownerOf, STACK_LABEL } from '../shared/base/stack-labels.ts'
-import { hasRunEnded } from '../shared/service-spec/runs.ts'
+} from '../../../proto/gen/objects.ts'
+import { isOpen } from '../../shared/api-types/maintenance.ts'
+import { ownerOf, STACK_LABEL } from '../../shared/base/stack-labels.ts'
+import { hasRunEnded } from '../../shared/service-spec/runs.ts'
 import { isPreview } from './previews.ts'
-import type { ReadView } from './store/contract.ts'
+import type { ReadView } from '../store/contract.ts'
 
 /**
  * Returns the mode in which the service runs. It is the mode of the spec, with three exceptions: the autoscaler sets

@@ -1,6 +1,6 @@
 /** Tells previews from other stacks. A preview runs another branch of a stack's repository, with disposable data. */
-import type { GitSource } from '../../proto/gen/objects.ts'
-import type { ReadView } from './store/contract.ts'
+import type { GitSource } from '../../../proto/gen/objects.ts'
+import type { ReadView } from '../store/contract.ts'
 
 /**
  * Returns the repository that has created a preview, or undefined if the stack is no preview. The `id` of the result

@@ -1,8 +1,8 @@
 /** Stores the grants of stacks, and which stacks are delegated. `src/shared/access` says what follows from that. */
-import type { ApiSettings, StoredUser, UserSpec } from '../../proto/gen/objects.ts'
-import { findAccount, hasOwnGrants, hasStackLimits, listKnownStacks, listMisfits } from '../shared/access/index.ts'
-import { deriveAccount, withoutOwnGrants } from '../shared/access/index.ts'
-import type { WriteView } from './store/contract.ts'
+import type { ApiSettings, StoredUser, UserSpec } from '../../../proto/gen/objects.ts'
+import { findAccount, hasOwnGrants, hasStackLimits, listKnownStacks, listMisfits } from '../../shared/access/index.ts'
+import { deriveAccount, withoutOwnGrants } from '../../shared/access/index.ts'
+import type { WriteView } from '../store/contract.ts'
 
 /** Stores the account of a stack, or removes it if it says nothing. Its spec must have passed `validateUserSpec`. */
 export function putStackAccount(view: WriteView, account: StoredUser): void {

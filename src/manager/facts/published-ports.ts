@@ -3,8 +3,8 @@
  *
  * A spec only asks for a port. A service has the port once the allocator has written it into the service's endpoint.
  */
-import { PublishMode, type PortConfig, type Service } from '../../proto/gen/objects.ts'
-import { defineIndex, type ReadView } from './store/index.ts'
+import { PublishMode, type PortConfig, type Service } from '../../../proto/gen/objects.ts'
+import { defineIndex, type ReadView } from '../store/index.ts'
 
 type Port = Pick<PortConfig, 'protocol' | 'publishedPort'>
 

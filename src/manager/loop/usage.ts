@@ -1,6 +1,6 @@
 /** The load of the cluster. The dispatcher collects it; the autoscaler and the releases read it. */
-import type { Task } from '../../proto/gen/objects.ts'
-import type { MoveCheck, NodeSample, UsageReport } from '../../proto/gen/usage.ts'
+import type { Task } from '../../../proto/gen/objects.ts'
+import type { MoveCheck, NodeSample, UsageReport } from '../../../proto/gen/usage.ts'
 
 /** Only the leader receives reports. A new leader has them all after about a second. */
 export interface ClusterUsage {

@@ -2,13 +2,13 @@
  * Finds published ports that probably should not be public. A release asks before it opens one, and `essaim status`
  * names it until it is closed or accepted.
  */
-import { PortProtocol, type PortConfig, type Service } from '../../proto/gen/objects.ts'
-import { PUBLIC_PORTS_LABEL } from '../shared/base/stack-labels.ts'
-import { linkRoutes, sourcesOfServices, wantsRoutes, type Route } from '../shared/http-routes/index.ts'
-import type { ExposedPort } from '../shared/problems/index.ts'
+import { PortProtocol, type PortConfig, type Service } from '../../../proto/gen/objects.ts'
+import { PUBLIC_PORTS_LABEL } from '../../shared/base/stack-labels.ts'
+import { linkRoutes, sourcesOfServices, wantsRoutes, type Route } from '../../shared/http-routes/index.ts'
+import type { ExposedPort } from '../../shared/problems/index.ts'
 import { readableHttpServices } from './http-services.ts'
-import type { ReadView } from './store/index.ts'
-import { runsDatabase } from './volumes/databases.ts'
+import type { ReadView } from '../store/index.ts'
+import { runsDatabase } from '../volumes/databases.ts'
 
 /** Returns the ports that other machines may reach. */
 export function listPublicPorts({ spec }: Pick<Service, 'spec'>): readonly PortConfig[] {

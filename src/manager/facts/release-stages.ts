@@ -2,8 +2,8 @@
  * Divides the life of a stack into stages, such as `7 changing` and `7 changed` for release 7. The proxies count the
  * requests of each stage separately. So a release can compare a route before and after, even if its tasks stay. Pure.
  */
-import { ReleaseOrigin, ReleaseState, StepKind, StepState } from '../../proto/gen/objects.ts'
-import type { Release, ReleaseStep } from '../../proto/gen/objects.ts'
+import { ReleaseOrigin, ReleaseState, StepKind, StepState } from '../../../proto/gen/objects.ts'
+import type { Release, ReleaseStep } from '../../../proto/gen/objects.ts'
 
 type Phase = 'changing' | 'changed' | 'reverting' | 'reverted'
 

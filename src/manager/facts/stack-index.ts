@@ -1,7 +1,7 @@
 /** Finds the objects of one stack without reading the objects of other stacks. */
-import type { Service } from '../../proto/gen/objects.ts'
-import { ownerOf, STACK_LABEL } from '../shared/base/stack-labels.ts'
-import { defineIndex, type ObjectKinds, type ReadView, type StoreIndex } from './store/index.ts'
+import type { Service } from '../../../proto/gen/objects.ts'
+import { ownerOf, STACK_LABEL } from '../../shared/base/stack-labels.ts'
+import { defineIndex, type ObjectKinds, type ReadView, type StoreIndex } from '../store/index.ts'
 
 type OwnedKind = 'service' | 'network' | 'secret' | 'config'
 

@@ -1,5 +1,5 @@
 /** Asks this machine's essaimd for the home pages of a stack. Its proxy knows the routes, and reaches the tasks. */
-import type { PageAnswer, PageQuery } from '../../proto/gen/control.ts'
+import type { PageAnswer, PageQuery } from '../../../proto/gen/control.ts'
 import { Queries } from './queries.ts'
 
 export class PageQueries extends Queries<PageQuery, PageAnswer> {

@@ -3,12 +3,12 @@
  * when they delegated a stack, and did not record which grants an admin had chosen. They stay in force, so that the
  * upgrade stops no deployment.
  */
-import type { StoredUser } from '../../proto/gen/objects.ts'
-import { formatOptions, grantsOf, isDelegated, isGrantable, isStackAccount } from '../shared/access/index.ts'
-import { listGrants, listMisfits, listWideGrants, toGrantKey, type Grant } from '../shared/access/index.ts'
-import type { UnreviewedGrant } from '../shared/problems/index.ts'
+import type { StoredUser } from '../../../proto/gen/objects.ts'
+import { formatOptions, grantsOf, isDelegated, isGrantable, isStackAccount } from '../../shared/access/index.ts'
+import { listGrants, listMisfits, listWideGrants, toGrantKey, type Grant } from '../../shared/access/index.ts'
+import type { UnreviewedGrant } from '../../shared/problems/index.ts'
 import { putStackAccount } from './stack-accounts.ts'
-import type { ReadView, WriteView } from './store/contract.ts'
+import type { ReadView, WriteView } from '../store/contract.ts'
 
 const stackOf = (account: StoredUser): string => grantsOf(account, 'Stacks')[0] ?? ''
 

@@ -1,7 +1,7 @@
 /** The addresses at which a node is closed to contained stacks. */
-import type { Node } from '../../proto/gen/objects.ts'
-import { formatAddress, parseAddress } from '../shared/ipam/cidr.ts'
-import { formatAddress6, parseAddress6 } from '../shared/ipam/ipv6.ts'
+import type { Node } from '../../../proto/gen/objects.ts'
+import { formatAddress, parseAddress } from '../../shared/ipam/cidr.ts'
+import { formatAddress6, parseAddress6 } from '../../shared/ipam/ipv6.ts'
 
 /** Limits the addresses that one node can put into the rules of all others. Its further addresses stay open. */
 const MAX_ADDRESSES = 32

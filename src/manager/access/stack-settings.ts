@@ -1,6 +1,6 @@
 /** Records which stacks are contained. `src/shared/access/containment.ts` says what follows from that. */
-import { listOwned } from './stack-index.ts'
-import type { ReadView, WriteView } from './store/contract.ts'
+import { listOwned } from '../facts/stack-index.ts'
+import type { ReadView, WriteView } from '../store/contract.ts'
 
 /**
  * Applies the default: a new stack is contained. Releases call this, and so does each service that a deployer creates.

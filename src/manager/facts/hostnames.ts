@@ -1,8 +1,8 @@
 /** The names that a task's container knows itself by. Clustered software gives them to its peers. Pure. */
-import { TaskState, type Node, type Task } from '../../proto/gen/objects.ts'
-import { hasCode } from '../shared/base/errors.ts'
-import { shortId } from '../shared/base/ids.ts'
-import { expandTemplate, templateContext } from '../shared/service-spec/templates.ts'
+import { TaskState, type Node, type Task } from '../../../proto/gen/objects.ts'
+import { hasCode } from '../../shared/base/errors.ts'
+import { shortId } from '../../shared/base/ids.ts'
+import { expandTemplate, templateContext } from '../../shared/service-spec/templates.ts'
 
 /** The label in which an attachment keeps the hostname of its standalone container. */
 export const HOSTNAME_LABEL = 'essaim.hostname'

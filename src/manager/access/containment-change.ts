@@ -5,13 +5,13 @@
  * leaves that list together with its update. After a crash in between, `orchestrator/containment.ts` does the rest.
  */
 import { isDeepStrictEqual } from 'node:util'
-import type { Service, Task } from '../../proto/gen/objects.ts'
-import { findTaskContainment } from '../shared/access/index.ts'
-import { listOwned } from './stack-index.ts'
-import { nextSpecVersion } from './service-state.ts'
-import { updateEach, type ReadView, type Store, type WriteView } from './store/index.ts'
-import { withChosenOrder } from './task-rules/start-first.ts'
-import { shouldRun } from './task-rules/task-life.ts'
+import type { Service, Task } from '../../../proto/gen/objects.ts'
+import { findTaskContainment } from '../../shared/access/index.ts'
+import { listOwned } from '../facts/stack-index.ts'
+import { nextSpecVersion } from '../facts/service-state.ts'
+import { updateEach, type ReadView, type Store, type WriteView } from '../store/index.ts'
+import { withChosenOrder } from '../task-rules/start-first.ts'
+import { shouldRun } from '../task-rules/task-life.ts'
 
 /** A job must not run again, so its tasks may end as they have begun. */
 export function hasOutdatedTasks(view: ReadView, { id, spec, jobStatus }: Service): boolean {

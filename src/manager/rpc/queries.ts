@@ -2,12 +2,12 @@
  * Sends queries from the manager to this machine's essaimd. essaimd reads them from a stream, and responds to each with
  * a call.
  */
-import type { Empty } from '../../proto/gen/control.ts'
-import { bestEffort } from '../shared/base/best-effort.ts'
-import type { Clock } from '../shared/base/clock.ts'
-import { deadlineExceeded } from '../shared/base/errors.ts'
-import { untilAborted, whenSettled } from '../shared/base/lifecycle.ts'
-import type { CallContext, MessageSink } from './rpc/contract.ts'
+import type { Empty } from '../../../proto/gen/control.ts'
+import { bestEffort } from '../../shared/base/best-effort.ts'
+import type { Clock } from '../../shared/base/clock.ts'
+import { deadlineExceeded } from '../../shared/base/errors.ts'
+import { untilAborted, whenSettled } from '../../shared/base/lifecycle.ts'
+import type { CallContext, MessageSink } from './contract.ts'
 
 /** Longer than essaimd's own timeouts, so that the user gets essaimd's more precise error. */
 const RESPONSE_TIMEOUT_MS = 40_000

@@ -1,8 +1,8 @@
 /** Reads from the store what the HTTP ingress serves. The allocator, the dispatcher and the control API share this. */
 import { isDeepStrictEqual } from 'node:util'
-import type { HttpListeners, HttpService } from '../../proto/gen/dispatcher.ts'
-import { PortProtocol, type Secret, type Service } from '../../proto/gen/objects.ts'
-import { findAccount, hasUngrantedHost, listGrantedHosts } from '../shared/access/index.ts'
+import type { HttpListeners, HttpService } from '../../../proto/gen/dispatcher.ts'
+import { PortProtocol, type Secret, type Service } from '../../../proto/gen/objects.ts'
+import { findAccount, hasUngrantedHost, listGrantedHosts } from '../../shared/access/index.ts'
 import {
   certificateRequests,
   importedService,
@@ -16,16 +16,16 @@ import {
   trustedBy,
   wantsRoutes,
   type Labels,
-} from '../shared/http-routes/index.ts'
-import { CONFINED_LABEL } from '../shared/http-routes/index.ts'
-import { defineSelection, type ReadView } from './store/index.ts'
-import { staysStopped } from '../shared/service-spec/stops.ts'
-import { isBug } from '../shared/base/faults.ts'
-import { ownerOf, STACK_LABEL } from '../shared/base/stack-labels.ts'
-import { listPublishers } from './published-ports.ts'
-import { listServices } from './stack-index.ts'
+} from '../../shared/http-routes/index.ts'
+import { CONFINED_LABEL } from '../../shared/http-routes/index.ts'
+import { defineSelection, type ReadView } from '../store/index.ts'
+import { staysStopped } from '../../shared/service-spec/stops.ts'
+import { isBug } from '../../shared/base/faults.ts'
+import { ownerOf, STACK_LABEL } from '../../shared/base/stack-labels.ts'
+import { listPublishers } from '../facts/published-ports.ts'
+import { listServices } from '../facts/stack-index.ts'
 import { toTrustedRanges } from './trusted-proxies.ts'
-import { writableMounts } from './volumes/mounts.ts'
+import { writableMounts } from '../volumes/mounts.ts'
 
 const labelsOf = (service: Service): Labels => service.spec?.annotations?.labels ?? {}
 

@@ -2,14 +2,14 @@
  * Keeps the last versions of each service. They are an object of their own, because a service is written often, and is
  * part of many replies. Each version is written in the same transaction as the spec.
  */
-import { ServiceVersions } from '../../proto/gen/objects.ts'
-import type { Service, ServiceSpec, ServiceVersions_Version as Version } from '../../proto/gen/objects.ts'
-import { toDate, updatedDateOf } from '../shared/base/dates.ts'
-import { recordLeftDirectories } from './left-directories.ts'
-import { isSameService } from './task-rules/same-spec.ts'
-import { containerOf } from './service-state.ts'
-import type { ReadView, WriteView } from './store/contract.ts'
-import { MAX_TRANSACTION_BYTES } from './store/limits.ts'
+import { ServiceVersions } from '../../../proto/gen/objects.ts'
+import type { Service, ServiceSpec, ServiceVersions_Version as Version } from '../../../proto/gen/objects.ts'
+import { toDate, updatedDateOf } from '../../shared/base/dates.ts'
+import { recordLeftDirectories } from '../facts/left-directories.ts'
+import { isSameService } from './same-spec.ts'
+import { containerOf } from '../facts/service-state.ts'
+import type { ReadView, WriteView } from '../store/contract.ts'
+import { MAX_TRANSACTION_BYTES } from '../store/limits.ts'
 
 const KEPT_VERSIONS = 10
 /** Fewer versions are kept of a very large spec, so that the transaction has room for the service. */

@@ -9,13 +9,13 @@
  * - A round that throws is repeated after a pause.
  * - If `follow` throws, or after `rebuild`, the loop starts again from the store.
  */
-import { Bulkhead, nextBackoffMs } from '../shared/base/bulkhead.ts'
-import { sleepUnlessAborted, type Clock, type Timer } from '../shared/base/clock.ts'
-import { EssaimError } from '../shared/base/errors.ts'
-import { isBug, type FaultObject, type FaultSite } from '../shared/base/faults.ts'
-import type { Logger } from '../shared/base/logger.ts'
-import { ChangeFeed } from './store/change-feed.ts'
-import type { AttemptedWrite, Change, LeaderLoop, ReadView, Store } from './store/contract.ts'
+import { Bulkhead, nextBackoffMs } from '../../shared/base/bulkhead.ts'
+import { sleepUnlessAborted, type Clock, type Timer } from '../../shared/base/clock.ts'
+import { EssaimError } from '../../shared/base/errors.ts'
+import { isBug, type FaultObject, type FaultSite } from '../../shared/base/faults.ts'
+import type { Logger } from '../../shared/base/logger.ts'
+import { ChangeFeed } from '../store/change-feed.ts'
+import type { AttemptedWrite, Change, LeaderLoop, ReadView, Store } from '../store/contract.ts'
 
 /** Default pause after a failed round. Short enough not to be noticed, and long enough to cause no load. */
 const RETRY_MS = 200
