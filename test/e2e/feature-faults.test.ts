@@ -18,7 +18,7 @@ const errors = InjectedErrors.build({
   rejection: { file: 'src/worker/features/usage-reporter.ts', after: 'async #tick(): Promise<void> {' },
   report: { file: 'src/daemon/status/reports.ts', after: /async function listStrays.*\{/ },
   check: {
-    file: 'src/manager/control/status.ts',
+    file: 'src/manager/control/status/status.ts',
     after: /function toCheckedService.*\{/,
     object: 'service.spec.annotations.name',
   },

@@ -10,7 +10,7 @@ import { NodeAvailability, TaskState, type Service, type Task } from '../../prot
 import { belongsOn } from '../../src/manager/placement/index.ts'
 import { effectiveMode } from '../../src/manager/facts/service-state.ts'
 import { isPaused, isUpdating } from '../../src/manager/task-rules/update-status.ts'
-import { nameOf } from '../../src/shared/access/index.ts'
+import { nameOf } from '../../src/shared/service-spec/lookups.ts'
 import { isInProgress } from '../../src/shared/api-types/releases.ts'
 import { invalidArgument } from '../../src/shared/base/errors.ts'
 import { ClusterFaults } from './cluster-faults.ts'

@@ -5,7 +5,7 @@ import { UpdateConfig, UpdateOrder, type Service } from '../../proto/gen/objects
 import type { ReleaseReply, ReleaseRequest } from '../../proto/gen/releases.ts'
 import { StackActionRequest } from '../../proto/gen/stops.ts'
 import { containerOf } from '../../src/manager/facts/service-state.ts'
-import { nameOf } from '../../src/shared/access/index.ts'
+import { nameOf } from '../../src/shared/service-spec/lookups.ts'
 import { isInProgress, type Release } from '../../src/shared/api-types/releases.ts'
 import type { StackState } from '../../src/shared/api-types/stops.ts'
 import { EssaimError } from '../../src/shared/base/errors.ts'

@@ -1,6 +1,6 @@
 /** The routes `/services`: list, create, inspect, update, webhook, remove, logs. */
 import type { ServiceSpec, TaskSpec } from '../../../proto/gen/objects.ts'
-import { nameOf } from '../../shared/access/index.ts'
+import { nameOf } from '../../shared/service-spec/lookups.ts'
 import { hasCode, invalidArgument, permissionDenied } from '../../shared/base/errors.ts'
 import { endpointOptions } from '../../overlay/plan/endpoint-options.ts'
 import { planLog } from '../../runtime/log/index.ts'

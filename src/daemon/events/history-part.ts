@@ -5,7 +5,7 @@
 import { stripVTControlCharacters } from 'node:util'
 import type { HistoryEvent } from '../../shared/api-types/history.ts'
 import type { ControlClient } from '../../api/control-client.ts'
-import { historyRoutes } from '../../api/routes/history.ts'
+import { historyRoutes } from '../../api/routes/monitoring/history.ts'
 import { messageOf } from '../../shared/base/errors.ts'
 import { toSafeText } from '../../shared/base/safe-text.ts'
 import { HistoryWriter } from '../../monitoring/history/entries.ts'

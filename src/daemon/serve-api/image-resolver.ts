@@ -14,7 +14,7 @@ import { EssaimError, hasClass, ignoreFailedRequest, messageOf, unlessNotFound }
 import type { AuthConfig, DistributionInspect } from '../../shared/api-types/images.ts'
 import { parseRegistryAuth } from '../../shared/api-types/registry-auth.ts'
 import type { ImageLookup } from '../../api/routes/image-pinning.ts'
-import type { FoundConfig } from '../../api/routes/route-ports.ts'
+import type { FoundConfig } from '../../api/routes/stacks/route-ports.ts'
 import type { ImageService, ResolvedImage } from '../../runtime/image/contract.ts'
 import { familiarName, isImageId, parseReference } from '../../runtime/image/reference.ts'
 

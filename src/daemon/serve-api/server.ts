@@ -16,7 +16,7 @@ import type { DiskCollection } from '../disk/collection.ts'
 import { createRoutes, type RouteParts } from './api-routes.ts'
 import { createGitPart } from './git.ts'
 import { openListeners, type ApiListeners } from './listeners.ts'
-import { withComposeAdvice } from '../../api/routes/stock-compose.ts'
+import { withComposeAdvice } from '../../api/routes/stacks/stock-compose.ts'
 
 interface ApiNeeds extends Omit<
   RouteParts,

@@ -5,7 +5,7 @@
  * has no secrets.
  */
 import { hostname } from 'node:os'
-import { nameOf } from '../../shared/access/index.ts'
+import { nameOf } from '../../shared/service-spec/lookups.ts'
 import { GIT_USER } from '../../shared/api-types/git.ts'
 import type { ReleaseRequest } from '../../shared/api-types/releases.ts'
 import type { AuditEntry } from '../../shared/api-types/users.ts'

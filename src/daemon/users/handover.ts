@@ -1,8 +1,9 @@
 /** Says what a user gets with a stack. A grant names only the stack, whose name may have had another owner before. */
 import type { StoredUser } from '../../../proto/gen/objects.ts'
-import { readReply } from '../../api/routes/releases.ts'
+import { readReply } from '../../api/routes/stacks/releases.ts'
 import { readHistory } from '../../data/history/index.ts'
-import { mayDeploy, maySee, nameOf, visibleStacks } from '../../shared/access/index.ts'
+import { mayDeploy, maySee, visibleStacks } from '../../shared/access/index.ts'
+import { nameOf } from '../../shared/service-spec/lookups.ts'
 import { formatNames } from '../../shared/api-types/stack-variables.ts'
 import { messageOf } from '../../shared/base/errors.ts'
 import { toPlainText } from '../../shared/base/safe-text.ts'

@@ -5,7 +5,6 @@
 import { isDeepStrictEqual } from 'node:util'
 import { MountType, type Mount, type ServiceSpec, type StoredUser } from '../../../proto/gen/objects.ts'
 import {
-  imagesIn,
   isScaling,
   isSharedImage,
   isStackAccount,
@@ -13,9 +12,9 @@ import {
   limitsOf,
   loadedName,
   loadedPrefix,
-  nameOf,
   refusal,
 } from '../../shared/access/index.ts'
+import { nameOf, imagesIn } from '../../shared/service-spec/lookups.ts'
 import type { DistributionInspect, ImageSummary } from '../../shared/api-types/images.ts'
 import { parseRegistryAuth } from '../../shared/api-types/registry-auth.ts'
 import type { ControlClient } from '../../api/control-client.ts'

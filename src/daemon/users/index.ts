@@ -4,9 +4,9 @@
  * While the API is not enabled, only `UserDirectory` runs, and it waits for a change of the cluster's object.
  */
 import type { StoredUser } from '../../../proto/gen/objects.ts'
-import { dashboardRoutes } from '../../api/routes/dashboard.ts'
-import { keyRoutes } from '../../api/routes/keys.ts'
-import { userRoutes, type UserRouteDeps } from '../../api/routes/users.ts'
+import { dashboardRoutes } from '../../api/routes/access/dashboard.ts'
+import { keyRoutes } from '../../api/routes/access/keys.ts'
+import { userRoutes, type UserRouteDeps } from '../../api/routes/access/users.ts'
 import type { RequestObserver } from '../../api/server.ts'
 import { messageOf } from '../../shared/base/errors.ts'
 import { SerialQueue } from '../../shared/base/lifecycle.ts'

@@ -10,9 +10,9 @@ import { verifyAuthenticationResponse, verifyRegistrationResponse } from '@simpl
 import type { AuthenticationResponseJSON, RegistrationResponseJSON } from '@simplewebauthn/server'
 import { decodeAttestationObject, isoBase64URL } from '@simplewebauthn/server/helpers'
 import { Passkey, type StoredUser } from '../../../proto/gen/objects.ts'
-import { nameOf } from '../../shared/access/index.ts'
+import { nameOf } from '../../shared/service-spec/lookups.ts'
 import type { PasskeyRequest } from '../../shared/api-types/keys.ts'
-import { callerOf } from '../../api/routes/users.ts'
+import { callerOf } from '../../api/routes/access/users.ts'
 import {
   failedPrecondition,
   invalidArgument,

@@ -3,12 +3,12 @@
  * secret.
  */
 import { NodeAvailability, NodeRole, type Service } from '../../../proto/gen/objects.ts'
-import { nameOf } from '../../shared/access/index.ts'
+import { nameOf } from '../../shared/service-spec/lookups.ts'
 import { GRANT_NAMES, GRANTS } from '../../shared/api-types/users.ts'
 import type { ControlClient } from '../../api/control-client.ts'
 import { serviceSpecToJson } from '../../api/convert/services.ts'
 import { STACK_ACTIONS } from '../../shared/api-types/stops.ts'
-import { userToJson } from '../../api/routes/users.ts'
+import { userToJson } from '../../api/routes/access/users.ts'
 import type { ApiRequest } from '../../api/server.ts'
 import { STACK_LABEL } from '../../shared/base/stack-labels.ts'
 

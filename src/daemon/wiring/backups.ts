@@ -1,8 +1,8 @@
 /** Connects src/data/backup to the daemon. Its code is loaded when the node first takes part in a backup. */
 import { join } from 'node:path'
 import type { BackupOverview } from '../../../proto/gen/backup.ts'
-import { backupRoutes } from '../../api/routes/backups.ts'
-import { stackExportRoutes } from '../../api/routes/stack-export.ts'
+import { backupRoutes } from '../../api/routes/backups/backups.ts'
+import { stackExportRoutes } from '../../api/routes/stacks/stack-export.ts'
 import type { BackupCall, BackupComponents, Backups, BackupStream } from '../../data/backup/index.ts'
 import { Workspace } from '../../data/backup/workspace.ts'
 import type { Timer } from '../../shared/base/clock.ts'

@@ -1,7 +1,7 @@
 /** Connects src/monitoring/history/logs to the daemon. The code that searches is loaded at the first search. */
 import { join } from 'node:path'
 import type { ControlClient } from '../../api/control-client.ts'
-import { logRoutes } from '../../api/routes/logs.ts'
+import { logRoutes } from '../../api/routes/monitoring/logs.ts'
 import type { ContainerEngine, TaskLog } from '../../engine/contract.ts'
 import { LogArchive, LogJobs, type ClusterLogs } from '../../monitoring/history/logs/index.ts'
 import { Lazy } from '../../shared/base/lazy.ts'

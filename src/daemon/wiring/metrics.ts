@@ -5,7 +5,7 @@ import { pathToFileURL } from 'node:url'
 import { TaskState, type Resources } from '../../../proto/gen/objects.ts'
 import type { ResourceAmounts } from '../../shared/api-types/metrics.ts'
 import type { ControlClient } from '../../api/control-client.ts'
-import type { ClusterMetrics } from '../../api/routes/metrics.ts'
+import type { ClusterMetrics } from '../../api/routes/monitoring/metrics.ts'
 import { Lazy } from '../../shared/base/lazy.ts'
 import { ownerOf } from '../../shared/base/stack-labels.ts'
 import type { ContainerEngine } from '../../engine/index.ts'
@@ -49,7 +49,7 @@ export function createUsagePart(basics: Basics, needs: UsageNeeds): UsagePart {
     recorder.sampler.countRequest({ kind: 'route', name, service, serviceId, stack }, { ...request, latencyMs })
   })
   const { load } = new Lazy<ClusterMetrics>(() =>
-    import('../../api/routes/metrics.ts').then(
+    import('../../api/routes/monitoring/metrics.ts').then(
       ({ ClusterMetrics }) => new ClusterMetrics({ clock: basics.clock, control, peers, recorder }),
     ),
   )

@@ -1,7 +1,7 @@
 /** Connects src/stacks/images to the daemon. Its code is loaded when the node first takes part in a release. */
 import { join } from 'node:path'
 import { localNetworkRequest } from '../../api/convert/networks.ts'
-import { releaseBuildRoutes, type ReleaseBuildDeps } from '../../api/routes/release-builds.ts'
+import { releaseBuildRoutes, type ReleaseBuildDeps } from '../../api/routes/stacks/release-builds.ts'
 import { messageOf } from '../../shared/base/errors.ts'
 import { untilDiskResponds } from '../../shared/base/disk-gate.ts'
 import { Lazy } from '../../shared/base/lazy.ts'

@@ -1,6 +1,6 @@
 /** Serves the history of volumes to clients, and this node's part of it to the managers. */
 import { PointKind } from '../../../proto/gen/objects.ts'
-import { volumeHistoryRoutes } from '../../api/routes/volume-history.ts'
+import { volumeHistoryRoutes } from '../../api/routes/backups/volume-history.ts'
 import { encodePoint } from '../../data/history/entries.ts'
 import type { RestorePoints } from '../../data/points/index.ts'
 import type { Volumes } from '../../runtime/volume/index.ts'

@@ -1,7 +1,7 @@
 /** Removes volumes and deletes their kept data in one request, so that no other volume of their name is affected. */
 import type { Volume } from '../../../proto/gen/objects.ts'
 import { removeSwarmVolume } from '../../api/routes/swarm-volumes.ts'
-import type { VolumePurges } from '../../api/routes/volume-history.ts'
+import type { VolumePurges } from '../../api/routes/backups/volume-history.ts'
 import { decodePoint, encodePoint } from '../../data/history/entries.ts'
 import type { HistoryComponents } from '../../data/history/index.ts'
 import { listPurged, purgeHistory } from '../../data/history/purge.ts'

@@ -3,7 +3,8 @@
  * requests to the volumes' nodes.
  */
 import type { StoredUser, Volume } from '../../../proto/gen/objects.ts'
-import { mayDeploy, nameOf, refusal } from '../../shared/access/index.ts'
+import { mayDeploy, refusal } from '../../shared/access/index.ts'
+import { nameOf } from '../../shared/service-spec/lookups.ts'
 import type { ManualPoint, ManualPointRequest } from '../../shared/api-types/volume-history.ts'
 import { bestEffort } from '../../shared/base/best-effort.ts'
 import { failedPrecondition, invalidArgument, notFound, unavailable } from '../../shared/base/errors.ts'

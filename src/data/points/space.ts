@@ -15,7 +15,7 @@ import type { Shortage } from '../../shared/disk/contract.ts'
 import { computeLack, findScarceUnit, listSignificant, toNeed } from '../../shared/disk/plan.ts'
 import type { CopyNeed, Place } from '../../shared/disk/plan.ts'
 import { classifyPoints, estimateFreed, findOverBudget, listOldHistory } from '../../shared/disk/retention.ts'
-import { REPLICATED } from '../../shared/replication/index.ts'
+import { REPLICATED } from '../../shared/volumes/drivers.ts'
 import type { PointComponents } from './contract.ts'
 import { describePoint, type PointStore, type StoredPoint } from './store.ts'
 

@@ -7,7 +7,7 @@ import { attemptEach } from '../../shared/base/each.ts'
 import { conflict, notFound } from '../../shared/base/errors.ts'
 import { SerialQueue } from '../../shared/base/lifecycle.ts'
 import { pathExists } from '../../shared/base/read-state.ts'
-import { REPLICATED } from '../../shared/replication/index.ts'
+import { REPLICATED } from '../../shared/volumes/drivers.ts'
 import type { PointComponents } from './contract.ts'
 import { UnfinishedCopies } from './unfinished.ts'
 

@@ -17,6 +17,5 @@
  * `operators.ts` performs moves and failovers.
  */
 export type { ContainerExposure } from './contract.ts'
-export { REPLICATED } from '../../shared/replication/index.ts'
 export { LAST_CHANGES_LIMIT_MS, Replicator } from './replicator.ts'
 export type { PointSnapshots } from './point-snapshots.ts'

@@ -9,7 +9,7 @@ import type { VolumeJob, VolumeOperator } from '../../worker/volumes/contract.ts
 import { deleteSubvolume, takeSnapshot } from './btrfs.ts'
 import type { ReplicationComponents } from './contract.ts'
 import type { Pool } from './pool.ts'
-import { REPLICATED } from '../../shared/replication/index.ts'
+import { REPLICATED } from '../../shared/volumes/drivers.ts'
 import type { ReplicationSession } from './session.ts'
 import type { SnapshotStore } from './snapshot-store.ts'
 

@@ -15,7 +15,7 @@ import { createDriver } from './driver.ts'
 import { Operators } from './operators.ts'
 import { PointSnapshots } from './point-snapshots.ts'
 import { Pool, type PoolOptions } from './pool.ts'
-import { REPLICATED } from '../../shared/replication/index.ts'
+import { REPLICATED } from '../../shared/volumes/drivers.ts'
 import { ReplicationSession } from './session.ts'
 import { SnapshotStore } from './snapshot-store.ts'
 

@@ -9,7 +9,8 @@ import {
   type Service,
 } from '../../../proto/gen/objects.ts'
 import { ipamPluginOf } from '../../shared/service-spec/plugin-names.ts'
-import { hasRoutes, isOnHostNetwork } from '../http-routes/http-services.ts'
+import { hasRoutes } from '../http-routes/http-services.ts'
+import { isOnHostNetwork } from '../facts/service-state.ts'
 import type { ReadView } from '../store/contract.ts'
 import { nameOf, type Allocations } from './allocations.ts'
 import { findIngress, isAllocated } from './networks.ts'

@@ -29,7 +29,8 @@ import {
 import { abortOperation, newVolume, startOperation, keptSuffix } from '../volumes/operations.ts'
 import { groupOf, isSettled } from '../volumes/moves.ts'
 import { findSupplier } from '../volumes/provenance.ts'
-import { groupVolumes, nameOf, NO_DATA, usersOf } from './coverage.ts'
+import { groupVolumes, NO_DATA, usersOf } from './coverage.ts'
+import { nameOf } from '../../shared/service-spec/lookups.ts'
 import { MAX_PAUSE_MS, obstacleOf } from './overview.ts'
 
 export interface StackCopy {

@@ -9,7 +9,7 @@ import {
   type Volume,
 } from '../../../proto/gen/objects.ts'
 import type { ShadowedData, UncoveredData } from '../../shared/problems/index.ts'
-import { REPLICATED } from '../../shared/replication/index.ts'
+import { REPLICATED } from '../../shared/volumes/drivers.ts'
 import { isScratch } from '../../shared/service-spec/slot-volumes.ts'
 import { LabelReader, readTimes, type Times } from '../automation/index.ts'
 import { containerOf } from '../facts/service-state.ts'
@@ -33,8 +33,6 @@ export interface MountingService {
   readonly mounts: readonly Mount[]
   readonly policy: BackupPolicy
 }
-
-export const nameOf = (service: Service): string => service.spec?.annotations?.name ?? ''
 
 export function usersOf(view: ReadView, volume: Volume): readonly MountingService[] {
   return volume.claims.flatMap(({ serviceName, slots }) => {

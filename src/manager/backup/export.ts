@@ -12,7 +12,8 @@ import { containerOf, isJobMode } from '../facts/service-state.ts'
 import type { ReadView } from '../store/index.ts'
 import { hasFinished } from '../task-rules/ended.ts'
 import { trackedMounts } from '../volumes/mounts.ts'
-import { listUntracked, nameOf, usersOf, type MountingService } from './coverage.ts'
+import { listUntracked, usersOf, type MountingService } from './coverage.ts'
+import { nameOf } from '../../shared/service-spec/lookups.ts'
 import { MAX_PAUSE_MS, obstacleOf } from './overview.ts'
 
 type VolumeUsers = ReadonlyMap<Volume, readonly MountingService[]>

@@ -30,13 +30,13 @@ import {
   IMAGE_REPOSITORY,
   isHourly,
   listCovered,
-  nameOf,
   parseSchedule,
   repositoryOf,
   STATE_REPOSITORY,
   tasksOf,
   type MountingService,
 } from './coverage.ts'
+import { nameOf } from '../../shared/service-spec/lookups.ts'
 import { planTest } from './tests.ts'
 import { planBackup } from './timing.ts'
 import { BACKUP } from './policy.ts'

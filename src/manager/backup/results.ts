@@ -3,7 +3,7 @@ import type { BackupResult } from '../../../proto/gen/backup.ts'
 import { Volume, type Backup, type BackupFailure, type BackupRepository } from '../../../proto/gen/objects.ts'
 import type { DateRange } from '../../shared/base/clock.ts'
 import { CLOCK_SKEW_MS, correctDates, isInFuture } from '../../shared/base/dates.ts'
-import { REPLICATED } from '../../shared/replication/index.ts'
+import { REPLICATED } from '../../shared/volumes/drivers.ts'
 import type { ReadView, WriteView } from '../store/index.ts'
 import {
   IMAGE_REPOSITORY,

@@ -1,6 +1,6 @@
 /** Finds the tasks that a client means by the name or id of a container. */
 import { TaskState, type Service, type Task } from '../../../proto/gen/objects.ts'
-import { nameOf } from '../../shared/access/index.ts'
+import { nameOf } from '../../shared/service-spec/lookups.ts'
 import { notFound } from '../../shared/base/errors.ts'
 import { SHORT_ID_LENGTH } from '../../shared/base/ids.ts'
 import { stackOf } from '../../shared/base/stack-labels.ts'

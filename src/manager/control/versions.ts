@@ -1,7 +1,7 @@
 /** Lists and restores the versions of a service. */
 import type { GetRequest, UpdateServiceRequest, VersionSummaries } from '../../../proto/gen/control.ts'
 import type { Service, ServiceSpec } from '../../../proto/gen/objects.ts'
-import { nameOf } from '../../shared/access/index.ts'
+import { nameOf } from '../../shared/service-spec/lookups.ts'
 import type { ServiceVersion } from '../../shared/api-types/history.ts'
 import { failedPrecondition } from '../../shared/base/errors.ts'
 import { listChanges } from '../history/index.ts'

@@ -101,3 +101,9 @@ export function isForcedUpdate(before: ServiceSpec | undefined, after: ServiceSp
   const isTimestamp = sent > 2 ** 32
   return isTimestamp ? sent !== earlier : sent > earlier
 }
+
+/** Returns whether the tasks use the host's network. They cannot be on the ingress network then. */
+export function isOnHostNetwork(service: Service, view: ReadView): boolean {
+  const networks = service.spec?.task?.networks ?? []
+  return networks.some(({ target }) => view.get('network', target)?.spec?.driver?.name === 'host')
+}

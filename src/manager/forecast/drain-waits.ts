@@ -1,7 +1,7 @@
 /** Says what the drains that are under way wait for. Pure. */
 import { TaskState, type Service, type Task } from '../../../proto/gen/objects.ts'
 import type { ProblemList_Drain as Drain } from '../../../proto/gen/status.ts'
-import { nameOf } from '../../shared/access/index.ts'
+import { nameOf } from '../../shared/service-spec/lookups.ts'
 import { toPlainText } from '../../shared/base/safe-text.ts'
 import { slotInput } from '../orchestrator/slot-input.ts'
 import { decideSlot } from '../orchestrator/slot/index.ts'

@@ -1,7 +1,7 @@
 /** Decides which services would have no ready task for a while. Drains, reboots and failures share this rule. */
 import type { ServicePause, TaskFate } from '../../../proto/gen/forecast.ts'
 import { NodeAvailability, RestartCondition, TaskState, type Service, type Task } from '../../../proto/gen/objects.ts'
-import { nameOf } from '../../shared/access/index.ts'
+import { nameOf } from '../../shared/service-spec/lookups.ts'
 import { effectiveMode } from '../facts/service-state.ts'
 import type { ReadView } from '../store/index.ts'
 import { findMoveLimit } from '../task-rules/departure.ts'

@@ -2,7 +2,7 @@
 import type { VolumeFate } from '../../../proto/gen/forecast.ts'
 import { Takeover, type Volume } from '../../../proto/gen/objects.ts'
 import { newClusterObjectId } from '../../shared/base/ids.ts'
-import { REPLICATED } from '../../shared/replication/index.ts'
+import { REPLICATED } from '../../shared/volumes/drivers.ts'
 import { volumeKeys } from '../store/index.ts'
 import { hostnameOf } from '../volumes/binding.ts'
 import { awaitsStart, findFailoverNode } from '../volumes/failovers.ts'

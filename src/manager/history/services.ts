@@ -1,6 +1,6 @@
 /** Describes the changes of a service. Pure. */
 import { TaskState, UpdateState, type Service } from '../../../proto/gen/objects.ts'
-import { nameOf } from '../../shared/access/index.ts'
+import { nameOf } from '../../shared/service-spec/lookups.ts'
 import type { HistoryEvent } from '../../shared/api-types/history.ts'
 import { ownerOf } from '../../shared/base/stack-labels.ts'
 import { describesRollback, describesFailedCheck } from '../../shared/causes/foreign-texts.ts'

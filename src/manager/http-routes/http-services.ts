@@ -65,12 +65,6 @@ export function findLoginServices(view: ReadView): ReadonlySet<string> {
   return new Set([...ofImport, ...ofLabels].map(({ id }) => id))
 }
 
-/** Returns whether the tasks use the host's network. They cannot be on the ingress network then. */
-export function isOnHostNetwork(service: Service, view: ReadView): boolean {
-  const networks = service.spec?.task?.networks ?? []
-  return networks.some(({ target }) => view.get('network', target)?.spec?.driver?.name === 'host')
-}
-
 export function publishes(service: Service | undefined, tcpPort: number): boolean {
   const ports = [...(service?.spec?.endpoint?.ports ?? []), ...(service?.endpoint?.ports ?? [])]
   return ports.some(({ protocol, publishedPort }) => protocol === PortProtocol.TCP && publishedPort === tcpPort)

@@ -6,7 +6,7 @@
  */
 import { hash } from 'node:crypto'
 import { Task, type InheritedHostname, type Service, type TaskSpec, type Volume } from '../../../proto/gen/objects.ts'
-import { nameOf } from '../../shared/access/index.ts'
+import { nameOf } from '../../shared/service-spec/lookups.ts'
 import { HOSTNAMES_LABEL } from '../../shared/api-types/migration-labels.ts'
 import { isShortId, shortId } from '../../shared/base/ids.ts'
 import { CONFINED_LABEL } from '../../shared/base/stack-labels.ts'

@@ -5,7 +5,7 @@
 import type { Node, TaskSpec } from '../../../proto/gen/objects.ts'
 import { requestText, selectDevices } from '../../shared/base/device-requests.ts'
 import { hasPlugin } from '../../shared/service-spec/plugin-names.ts'
-import { REPLICATED } from '../../shared/replication/index.ts'
+import { REPLICATED } from '../../shared/volumes/drivers.ts'
 import { cidrTextsOverlap } from '../../shared/ipam/index.ts'
 import { imageArchitecture } from '../../shared/syntax/architecture.ts'
 import { matchesConstraint } from '../constraint/index.ts'

@@ -10,6 +10,7 @@ import {
 import { unlessMalformed } from '../../shared/base/errors.ts'
 import { hasPlugin } from '../../shared/service-spec/plugin-names.ts'
 import * as protocol from '../../shared/replication/index.ts'
+import { REPLICATED } from '../../shared/volumes/drivers.ts'
 import { belongsOn } from '../placement/index.ts'
 import { volumeKeys, type ReadView } from '../store/index.ts'
 import { isAwaitedByCluster } from '../task-rules/shutdown.ts'
@@ -24,11 +25,11 @@ const ZONE_LABEL = 'zone'
 const FAILURE_MEMORY_MS = 10_000
 
 export function isReplicated(volume: Volume | undefined): boolean {
-  return volume?.driver?.name === protocol.REPLICATED && !volume.removing
+  return volume?.driver?.name === REPLICATED && !volume.removing
 }
 
 export function hasBtrfs(node: Node): boolean {
-  return hasPlugin(node.description?.engine?.plugins, 'Volume', protocol.REPLICATED)
+  return hasPlugin(node.description?.engine?.plugins, 'Volume', REPLICATED)
 }
 
 /**

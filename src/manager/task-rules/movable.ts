@@ -3,8 +3,13 @@ import { MountType, PublishMode, RestartCondition, type Service, type Task } fro
 import type { ReadView } from '../store/index.ts'
 import { resolvePath } from '../../shared/base/clean-path.ts'
 import { isTimeZonePath } from '../../shared/volumes/harmless-mounts.ts'
-import { isOnHostNetwork } from '../http-routes/http-services.ts'
-import { containerOf, effectiveMode, isBeingReleased, TASK_MOVE_LABEL } from '../facts/service-state.ts'
+import {
+  containerOf,
+  effectiveMode,
+  isBeingReleased,
+  TASK_MOVE_LABEL,
+  isOnHostNetwork,
+} from '../facts/service-state.ts'
 import { isPaused, isUpdating } from './update-status.ts'
 import { keepsData, runsDatabase } from '../volumes/index.ts'
 import { findChosenCondition } from './servers.ts'

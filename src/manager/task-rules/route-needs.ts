@@ -3,7 +3,7 @@
  * directly or indirectly. Connections are known from the tasks in the store, including those that have ended.
  */
 import { ReleaseOrigin, type ReleaseService, type Service, type TaskLinks } from '../../../proto/gen/objects.ts'
-import { nameOf } from '../../shared/access/index.ts'
+import { nameOf } from '../../shared/service-spec/lookups.ts'
 import { STACK_LABEL } from '../../shared/base/stack-labels.ts'
 import { hasRoutes } from '../http-routes/http-services.ts'
 import type { ReadView } from '../store/index.ts'

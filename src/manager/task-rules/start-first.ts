@@ -1,9 +1,9 @@
 /** Chooses the order of an update if the user has named none. */
 import { PublishMode, type ReleaseService, type Service } from '../../../proto/gen/objects.ts'
-import { nameOf } from '../../shared/access/index.ts'
+import { nameOf } from '../../shared/service-spec/lookups.ts'
 import { stackOf } from '../../shared/base/stack-labels.ts'
 import { wantsRoutes } from '../../shared/http-routes/index.ts'
-import { isOnHostNetwork } from '../http-routes/http-services.ts'
+import { isOnHostNetwork } from '../facts/service-state.ts'
 import { NO_SAMPLES } from '../placement/index.ts'
 import type { ReadView } from '../store/index.ts'
 import { runsDatabase, writableMounts } from '../volumes/index.ts'

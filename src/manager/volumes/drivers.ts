@@ -1,6 +1,6 @@
 /** Describes the volume drivers whose volumes the leader tracks. The leader does not track volumes of plugins. */
 import type { Driver, Volume } from '../../../proto/gen/objects.ts'
-import { REPLICATED } from '../../shared/replication/index.ts'
+import { REPLICATED } from '../../shared/volumes/drivers.ts'
 
 export interface DriverTraits {
   /** Returns false if the data of a volume with these options may be outside the node, as with NFS. */

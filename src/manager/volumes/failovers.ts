@@ -1,6 +1,6 @@
 /** Tells from the store whether a replicated volume fails over by itself. The leader's `Arbiter` decides it. Pure. */
 import type { Service, Volume } from '../../../proto/gen/objects.ts'
-import { nameOf } from '../../shared/access/index.ts'
+import { nameOf } from '../../shared/service-spec/lookups.ts'
 import { stackOf } from '../../shared/base/stack-labels.ts'
 import { isReady } from '../../shared/replication/index.ts'
 import { findStopOrder, staysStopped } from '../../shared/service-spec/stops.ts'

@@ -20,7 +20,7 @@ import type { PointReport } from '../../../proto/gen/volumes.ts'
 import { toSafeText } from '../../shared/base/safe-text.ts'
 import { formatSize } from '../../shared/base/units.ts'
 import { MAX_COPIED_POINT_BYTES } from '../../shared/volumes/volume-limits.ts'
-import { REPLICATED } from '../../shared/replication/index.ts'
+import { REPLICATED } from '../../shared/volumes/drivers.ts'
 import type { ReadView, WriteView } from '../store/index.ts'
 
 /** Database clients tolerate a pause of this length without failing. */

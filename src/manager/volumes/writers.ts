@@ -1,6 +1,6 @@
 /** Inspects the services that write to a volume, to find out whether a restore gives them complete data. Pure. */
 import type { Service, Volume } from '../../../proto/gen/objects.ts'
-import { nameOf } from '../../shared/access/index.ts'
+import { nameOf } from '../../shared/service-spec/lookups.ts'
 import { findServiceDatabase } from '../../shared/service-spec/databases.ts'
 import { containerOf, isJobMode } from '../facts/service-state.ts'
 import { volumeKeys, type ReadView } from '../store/index.ts'

@@ -10,7 +10,8 @@ import { refusal } from './refusals.ts'
 import { authorizeService, keepAdminSettings, startsSameTasks } from './services.ts'
 import { isSame } from './specs.ts'
 import { authorizeServiceStart } from './starts.ts'
-import { mayDeploy, nameOf, stackOwning, type Annotated, type Deployer, type WholeStore } from './users.ts'
+import { mayDeploy, stackOwning, type Deployer, type WholeStore } from './users.ts'
+import { nameOf, type Annotated } from '../service-spec/lookups.ts'
 
 /** A write to one object. `before` is undefined for a creation, and `after` is undefined for a removal. */
 export interface StoreWrite {

@@ -11,15 +11,9 @@ import { findVolumeAccess } from './narrow-grants.ts'
 import { refusal } from './refusals.ts'
 import { keepsTasks } from './services.ts'
 import { lacksConstraint, withConstraintOf } from './specs.ts'
-import {
-  containerIn,
-  authorizeFiles,
-  authorizeNetworkUse,
-  findUncheckedMount,
-  isGrantedMount,
-  withServiceName,
-} from './tasks.ts'
-import { grantsOf, mayDeploy, stackOwning, type Annotated, type Deployer } from './users.ts'
+import { authorizeFiles, authorizeNetworkUse, findUncheckedMount, isGrantedMount, withServiceName } from './tasks.ts'
+import { containerIn, type Annotated } from '../service-spec/lookups.ts'
+import { grantsOf, mayDeploy, stackOwning, type Deployer } from './users.ts'
 
 type FindNetwork = (reference: string) => Network | undefined
 

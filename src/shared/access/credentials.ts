@@ -6,7 +6,7 @@ import {
   type UserSession,
 } from '../../../proto/gen/objects.ts'
 import { CLOCK_SKEW_MS, isInFuture } from '../base/dates.ts'
-import { nameOf } from './users.ts'
+import { nameOf } from '../service-spec/lookups.ts'
 
 export const DEFAULT_KEY_LIFE_MS = 365 * 24 * 3_600_000
 export const DEFAULT_RENEWABLE_MS = 2 * DEFAULT_KEY_LIFE_MS

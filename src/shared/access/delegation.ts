@@ -9,8 +9,9 @@ import { claimMounts, confineService } from './claims.ts'
 import { authorizeHostGateway } from './containment.ts'
 import { formatOptions, refusal } from './refusals.ts'
 import { authorizePorts, authorizeSpec } from './services.ts'
-import { authorizeShell, containerIn } from './tasks.ts'
-import { mayDeploy, nameOf, stackOwning, type Deployer, type MissingGrant, type WholeStore } from './users.ts'
+import { authorizeShell } from './tasks.ts'
+import { mayDeploy, stackOwning, type Deployer, type MissingGrant, type WholeStore } from './users.ts'
+import { nameOf, containerIn } from '../service-spec/lookups.ts'
 
 /** A service that exceeds the grants of its stack, with its spec or with one of its tasks. */
 export interface Misfit {

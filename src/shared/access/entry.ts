@@ -7,8 +7,9 @@ import { claimMounts } from './claims.ts'
 import { actForStack } from './delegation.ts'
 import { checkResourceLimits, toSingleReplica } from './limits.ts'
 import { refusal } from './refusals.ts'
-import { authorizeShell, containerIn, authorizeMountedVolumes } from './tasks.ts'
-import { mayDeploy, nameOf, roleOf, type Deployer, type WholeStore } from './users.ts'
+import { authorizeShell, authorizeMountedVolumes } from './tasks.ts'
+import { mayDeploy, roleOf, type Deployer, type WholeStore } from './users.ts'
+import { nameOf, containerIn } from '../service-spec/lookups.ts'
 
 /**
  * Authorises a user to enter the tasks of one of its stacks, or of their previews. Returns the context with the account

@@ -6,7 +6,8 @@
 import type { StoredUser } from '../../../proto/gen/objects.ts'
 import { canonical } from '../syntax/image-reference.ts'
 import { refusal } from './refusals.ts'
-import { grantsOf, isStackAccount, nameOf } from './users.ts'
+import { grantsOf, isStackAccount } from './users.ts'
+import { nameOf } from '../service-spec/lookups.ts'
 
 /**
  * The registries that need no grant. They check who may read an image, and no user controls their addresses. A user's

@@ -46,7 +46,7 @@ export { findPrefix, listKnownStacks } from './names.ts'
 export { keepAdminSettings } from './services.ts'
 export { isScaling, withConstraintOf } from './specs.ts'
 export { authorizeServiceStart, authorizeTaskStart, findTaskExcess } from './starts.ts'
-export { containerIn, imagesIn, authorizeShell, authorizeVolumeSource } from './tasks.ts'
+export { authorizeShell, authorizeVolumeSource } from './tasks.ts'
 export { deriveAccount, hasOwnGrants, withoutOwnGrants } from './upgrade.ts'
 export {
   ADMIN,
@@ -59,7 +59,6 @@ export {
   listGrants,
   mayDeploy,
   maySee,
-  nameOf,
   roleOf,
   validateUserSpec,
   visibleStacks,

@@ -7,8 +7,8 @@ import { MAX_MOUNTED_VOLUMES } from '../volumes/volume-limits.ts'
 import { sizeBytes } from '../base/units.ts'
 import { hasRunEnded } from '../service-spec/runs.ts'
 import { refusal } from './refusals.ts'
-import { containerIn } from './tasks.ts'
-import { limitsOf, mayDeploy, stackOwning, type Annotated, type Deployer } from './users.ts'
+import { containerIn, type Annotated } from '../service-spec/lookups.ts'
+import { limitsOf, mayDeploy, stackOwning, type Deployer } from './users.ts'
 
 /** Each secret or config takes up to 1 MB of every manager's memory. */
 const MAX_OBJECTS = { service: 100, network: 30, secret: 100, config: 100 }

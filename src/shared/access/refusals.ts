@@ -2,7 +2,8 @@
 import type { StoredUser } from '../../../proto/gen/objects.ts'
 import { GRANTS, type GrantName } from '../api-types/users.ts'
 import { permissionDenied, type EssaimError } from '../base/errors.ts'
-import { grantsOf, isGrantable, isStackAccount, nameOf, type Deployer, type Grant } from './users.ts'
+import { grantsOf, isGrantable, isStackAccount, type Deployer, type Grant } from './users.ts'
+import { nameOf } from '../service-spec/lookups.ts'
 
 type GrantPair = readonly [grant: GrantName, value: string]
 

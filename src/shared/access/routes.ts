@@ -15,7 +15,8 @@ import {
   type Router,
 } from '../http-routes/index.ts'
 import { refusal, reportMissing } from './refusals.ts'
-import { grantsOf, mayDeploy, nameOf, stackOwning, type Deployer } from './users.ts'
+import { grantsOf, mayDeploy, stackOwning, type Deployer } from './users.ts'
+import { nameOf } from '../service-spec/lookups.ts'
 
 /** The limit per service. Each name needs its own order, and all stacks share the CA's rate limits. */
 const MAX_CERTIFICATE_NAMES = 25

@@ -12,8 +12,9 @@ import { formatOptions, refusal, reportMissing } from './refusals.ts'
 import { authorizeRoutes } from './routes.ts'
 import { hasSameTasks, isScaling, lacksConstraint } from './specs.ts'
 import { authorizeDeviceVolumes, authorizeFields, authorizeNamesOnNetworks, authorizeTaskSpec } from './tasks.ts'
-import { containerIn, imagesIn, requireCheckedMounts } from './tasks.ts'
-import { grantsOf, nameOf, stackOwning, type Deployer, type MissingGrant } from './users.ts'
+import { requireCheckedMounts } from './tasks.ts'
+import { grantsOf, stackOwning, type Deployer, type MissingGrant } from './users.ts'
+import { nameOf, containerIn, imagesIn } from '../service-spec/lookups.ts'
 
 /** The reserved labels that a deployer may set, because they affect only the service itself. See docs/guides. */
 const SERVICE_LABELS =

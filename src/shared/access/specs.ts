@@ -1,6 +1,6 @@
 /** Compares service specs, and adds the constraint of `workersOnly`. */
 import { Placement, type ServiceSpec, type StoredUser } from '../../../proto/gen/objects.ts'
-import { containerIn } from './tasks.ts'
+import { containerIn } from '../service-spec/lookups.ts'
 
 /** Returns whether the specs differ only in their number of tasks, forced restarts or registry credentials. */
 export function hasSameTasks(before: ServiceSpec | undefined, after: ServiceSpec): boolean {

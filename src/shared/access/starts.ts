@@ -7,7 +7,7 @@ import { permissionDenied } from '../base/errors.ts'
 import { ownerOf } from '../base/stack-labels.ts'
 import { findTaskContainment } from './containment.ts'
 import { describeMisfit, findAdminsAccess, findServiceMisfit, findTaskMisfit, type Misfit } from './delegation.ts'
-import { containerIn } from './tasks.ts'
+import { containerIn } from '../service-spec/lookups.ts'
 import { grantsOf, stackOwning, type MissingGrant, type WholeStore } from './users.ts'
 
 /** What the values of the grant `Reach` switch off in a task's containment. */

@@ -10,21 +10,13 @@ import { authorizeHostGateway } from './containment.ts'
 import { findPrefix, authorizeLabels, authorizeName } from './names.ts'
 import { findVolumeAccess, isGrantedVolume, toVolumeGrant } from './narrow-grants.ts'
 import { refusal, reportMissing } from './refusals.ts'
-import { grantsOf, mayDeploy, mayUse, nameOf, stackOwning, type Deployer } from './users.ts'
-import { imagesOfMount } from '../service-spec/mounts.ts'
+import { grantsOf, mayDeploy, mayUse, stackOwning, type Deployer } from './users.ts'
+import { containerIn, nameOf } from '../service-spec/lookups.ts'
 import { hasProcess } from '../service-spec/process.ts'
 
 const CONTAINER = 'TaskTemplate.ContainerSpec'
 const MOUNTS = `${CONTAINER}.Mounts`
 const NETWORKS = 'TaskTemplate.Networks'
-
-export const containerIn = (task: TaskSpec | undefined): ContainerSpec | undefined =>
-  task?.runtime?.$case === 'container' ? task.runtime.value : undefined
-
-export function imagesIn(task: TaskSpec | undefined): readonly string[] {
-  const container = containerIn(task)
-  return container === undefined ? [] : [container.image, ...container.mounts.flatMap(imagesOfMount)]
-}
 
 /**
  * Authorises `exec` and `cp`. The task must fit the grants of its stack.

@@ -1,6 +1,5 @@
 /** The roles of users, and the grants and limits of stacks. A stack has them through its account: see `accounts.ts`. */
 import type {
-  Annotations,
   Config,
   GitSource,
   Network,
@@ -16,6 +15,7 @@ import type {
   Volume,
 } from '../../../proto/gen/objects.ts'
 import { UserSpec, type Cluster, type StoredUser } from '../../../proto/gen/objects.ts'
+import { nameOf, type Annotated } from '../service-spec/lookups.ts'
 import { ALL_STACKS, GRANT_NAMES, GRANTS, ROLES, STACK_ACCOUNT, USER_GRANT_NAMES } from '../api-types/users.ts'
 import { STACK_GRANT_NAMES, type GrantName, type UserRole } from '../api-types/users.ts'
 import { invalidArgument } from '../base/errors.ts'
@@ -76,11 +76,6 @@ export interface Deployer {
   readonly missing?: MissingGrant[]
 }
 
-export interface Annotated {
-  readonly spec?: { readonly annotations?: Annotations | undefined } | undefined
-}
-
-export const nameOf = ({ spec }: Annotated): string => spec?.annotations?.name ?? ''
 export const stackOwning = ({ spec }: Annotated): string => ownerOf(spec?.annotations?.labels)
 export const roleOf = (user: StoredUser): string => user.spec?.role ?? ''
 export const isStackAccount = (user: Annotated): boolean => nameOf(user).startsWith(STACK_ACCOUNT)

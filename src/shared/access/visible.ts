@@ -14,7 +14,8 @@ import { stackOfVariables } from '../api-types/git.ts'
 import { OWNER_LABEL, ownerOf } from '../base/stack-labels.ts'
 import { findTaskError, toPublicError } from '../causes/task-sentences.ts'
 import type { StatusWithError } from '../causes/tasks.ts'
-import { mayDeploy, maySee, mayUse, stackOwning, type Annotated } from './users.ts'
+import { mayDeploy, maySee, mayUse, stackOwning } from './users.ts'
+import type { Annotated } from '../service-spec/lookups.ts'
 
 /** Returns the object as the user may see it, or undefined if the user must not know of it. */
 export function toVisible<T extends object>(user: StoredUser, kind: string, object: T): T | undefined {

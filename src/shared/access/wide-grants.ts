@@ -12,8 +12,8 @@ import { namesHostGateway } from './containment.ts'
 import { findPrefix, listKnownStacks } from './names.ts'
 import { coversPort, onlyReads, parsePortGrant } from './narrow-grants.ts'
 import { declarationsOf, listHostsOfOthers, overlaps } from './routes.ts'
-import { containerIn } from './tasks.ts'
-import { mayDeploy, nameOf, stackOwning, type Grant, type WholeStore } from './users.ts'
+import { mayDeploy, stackOwning, type Grant, type WholeStore } from './users.ts'
+import { nameOf, containerIn } from '../service-spec/lookups.ts'
 
 export interface WideGrant extends Grant {
   /** Completes the sentence "The grant lets the stack …". It may name other stacks, so it is only for admins. */

@@ -37,7 +37,7 @@ const BETWEEN_MANAGERS: MethodRule = { callers: ['manager'], reads: false, serve
 const LOCAL: MethodRule = { callers: ['local'], reads: false, servedBy: 'any' }
 
 const reading = (rule: MethodRule): MethodRule => ({ ...rule, reads: true })
-/** Only for `Control`, whose handlers then get the user's view of the store (src/manager/control/as-user.ts). */
+/** Only for `Control`, whose handlers then get the user's view of the store (src/manager/control/access/as-user.ts). */
 const forUsers = (rule: MethodRule): MethodRule => ({ ...rule, callers: [...rule.callers, 'user'] })
 
 /** The calls of `Control` by feature, in the order of proto/control.proto. On the wire they are one service. */

@@ -1,8 +1,7 @@
 /** Parses the `driver_opts` of a replicated volume. */
 import { invalidArgument } from '../base/errors.ts'
 import { durationNs, sizeBytes } from '../base/units.ts'
-
-export const REPLICATED = 'replicated'
+import { REPLICATED } from '../volumes/drivers.ts'
 
 export interface ReplicationOptions {
   /** Number of nodes that have the data, including the owner. */

@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { after, test } from 'node:test'
 import { StoredUser } from '../../../proto/gen/objects.ts'
 import type { DataCheck } from '../../../src/shared/api-types/releases.ts'
-import { runDataChecks, type DataCheckDeps } from '../../../src/api/routes/data-checks.ts'
+import { runDataChecks, type DataCheckDeps } from '../../../src/api/routes/stacks/data-checks.ts'
 import { hasFiles } from '../../../src/runtime/file-jobs/has-files.ts'
 
 const root = mkdtempSync(join(tmpdir(), 'data-checks-'))

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { StoredUser, Volume } from '../../../proto/gen/objects.ts'
-import { toVisibleEntry } from '../../../src/api/routes/history.ts'
+import { toVisibleEntry } from '../../../src/api/routes/monitoring/history.ts'
 import { describeVolume } from '../../../src/manager/history/cluster.ts'
 import type { HistoryEntry } from '../../../src/shared/api-types/history.ts'
 import { STACK_LABEL } from '../../../src/shared/base/stack-labels.ts'

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { BuildSpec, ReleaseService, Service } from '../../../proto/gen/objects.ts'
-import { withRoutePort, type ImageConfigLookup } from '../../../src/api/routes/route-ports.ts'
+import { withRoutePort, type ImageConfigLookup } from '../../../src/api/routes/stacks/route-ports.ts'
 
 const PORT = 'traefik.http.services.web-shop.loadbalancer.server.port'
 const ROUTE = { 'traefik.http.routers.shop.rule': 'Host(`shop.test`)' }

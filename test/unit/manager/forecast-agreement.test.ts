@@ -5,7 +5,7 @@ import { NodeAvailability, NodeState, TaskState, type Task } from '../../../prot
 import { ProblemsRequest } from '../../../proto/gen/status.ts'
 import { Faults } from '../../../src/shared/base/faults.ts'
 import { silentLogger } from '../../../src/shared/base/logger.ts'
-import { createStatusHandlers } from '../../../src/manager/control/status.ts'
+import { createStatusHandlers } from '../../../src/manager/control/status/status.ts'
 import { forecastNodes } from '../../../src/manager/forecast/index.ts'
 import type { ReadView } from '../../../src/manager/store/index.ts'
 import { isLost, mayRun, shouldRun, stateOf } from '../../../src/manager/task-rules/task-life.ts'

@@ -1,7 +1,8 @@
 /** Validates the mounts of a service that name the driver `replicated`. */
 import { MountType, type ServiceSpec } from '../../../../proto/gen/objects.ts'
 import { messageOf } from '../../../shared/base/errors.ts'
-import { parseOptions, REPLICATED } from '../../../shared/replication/index.ts'
+import { parseOptions } from '../../../shared/replication/index.ts'
+import { REPLICATED } from '../../../shared/volumes/drivers.ts'
 import { badField } from '../refusals.ts'
 
 const FIELD = 'TaskTemplate.ContainerSpec.Mounts'

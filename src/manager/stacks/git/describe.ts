@@ -1,7 +1,7 @@
 /** Describes the state of a stack's repository, for the Engine API and `essaim status`. */
 import { ReleaseOrigin } from '../../../../proto/gen/objects.ts'
 import type { GitBranch, GitSource, Service, ServiceSpec } from '../../../../proto/gen/objects.ts'
-import { nameOf } from '../../../shared/access/index.ts'
+import { nameOf } from '../../../shared/service-spec/lookups.ts'
 import type { CommitOutcome, FollowedBranch, StackGit } from '../../../shared/api-types/git.ts'
 import { WEBHOOK_PATH } from '../../../shared/api-types/swarm.ts'
 import type { GitFacts } from '../../../shared/problems/index.ts'

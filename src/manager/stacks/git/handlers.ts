@@ -19,7 +19,7 @@ import {
 import { untilAborted } from '../../../shared/base/lifecycle.ts'
 import type { Random } from '../../../shared/base/random.ts'
 import { toChoiceFlags } from '../../../shared/releases/choices.ts'
-import { prepareDelegation } from '../../control/delegation.ts'
+import { prepareDelegation } from '../../control/access/delegation.ts'
 import { findPreviewSource } from '../../facts/previews.ts'
 import type { CallContext, MessageSink } from '../../rpc/contract.ts'
 import { isAutomationPaused } from '../../facts/service-state.ts'

@@ -6,7 +6,8 @@
  * qualified nodes.
  */
 import { NodeAvailability, type BuildSpec, type Node, type ServiceSpec } from '../../../../proto/gen/objects.ts'
-import { findAdminsAccess, imagesIn } from '../../../shared/access/index.ts'
+import { findAdminsAccess } from '../../../shared/access/index.ts'
+import { imagesIn } from '../../../shared/service-spec/lookups.ts'
 import { BUILDER_LABEL, formatBuilderCommand, SHIPPED_DOCKERFILE } from '../../../shared/releases/built-images.ts'
 import { failedPrecondition, unavailable } from '../../../shared/base/errors.ts'
 import { sortByPreference } from '../../../shared/base/preference.ts'

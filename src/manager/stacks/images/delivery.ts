@@ -1,7 +1,7 @@
 /** Starts the work on a release's images, and decides which nodes get them. */
 import type { DeliveryStep } from '../../../../proto/gen/builds.ts'
 import { ReleaseImages, type ImageBuild, type Release, type ServiceSpec } from '../../../../proto/gen/objects.ts'
-import { imagesIn, nameOf } from '../../../shared/access/index.ts'
+import { nameOf, imagesIn } from '../../../shared/service-spec/lookups.ts'
 import { containerOf } from '../../facts/service-state.ts'
 import type { ReadView, WriteView } from '../../store/index.ts'
 import { listComparisons } from './hidden-files.ts'

@@ -1,7 +1,7 @@
 /** Decides which builds are compared with their predecessors, and tells the user what a slot volume hides of them. */
 import type { HiddenFiles, ImageComparison } from '../../../../proto/gen/builds.ts'
 import type { ServiceSpec } from '../../../../proto/gen/objects.ts'
-import { nameOf } from '../../../shared/access/index.ts'
+import { nameOf } from '../../../shared/service-spec/lookups.ts'
 import { DATA_LABEL, SCRATCH_LABEL } from '../../../shared/api-types/slot-volumes.ts'
 import { toSafeText } from '../../../shared/base/safe-text.ts'
 import { BUILT_PREFIX } from '../../../shared/releases/built-images.ts'

@@ -7,7 +7,8 @@ import {
   type ReleaseImages,
   type ServiceSpec,
 } from '../../../../proto/gen/objects.ts'
-import { ADMIN, imagesIn } from '../../../shared/access/index.ts'
+import { ADMIN } from '../../../shared/access/index.ts'
+import { imagesIn } from '../../../shared/service-spec/lookups.ts'
 import { digestIn, toUploadScope } from '../../../shared/releases/built-images.ts'
 import type { ReadView } from '../../store/index.ts'
 import type { ReleaseInputs } from '../../../shared/api-types/releases.ts'

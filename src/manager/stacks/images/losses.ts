@@ -1,7 +1,7 @@
 /** Records which releases have lost an image, so that the history can show that a rollback to them is impossible. */
 import { isDeepStrictEqual } from 'node:util'
 import { ReleaseState, type ImageBuild, type Release } from '../../../../proto/gen/objects.ts'
-import { imagesIn } from '../../../shared/access/index.ts'
+import { imagesIn } from '../../../shared/service-spec/lookups.ts'
 import { isJobMode } from '../../facts/service-state.ts'
 import type { ReadView, Store } from '../../store/index.ts'
 import { digestIn } from '../../../shared/releases/built-images.ts'

@@ -1,6 +1,6 @@
 /** Finds the image that a service has now. It corresponds to the local tag that Compose would run without a build. */
 import { ImageBuild, ReleaseOrigin, ReleaseState, type BuildSpec } from '../../../../proto/gen/objects.ts'
-import { imagesIn, nameOf } from '../../../shared/access/index.ts'
+import { nameOf, imagesIn } from '../../../shared/service-spec/lookups.ts'
 import { listServices } from '../../facts/stack-index.ts'
 import type { ReadView } from '../../store/index.ts'
 

@@ -1,6 +1,6 @@
 /** Converts stored releases to the Engine API's JSON. Pure. */
 import { ReleaseOrigin, type Release, type ReleaseContent, ReleaseState } from '../../../../proto/gen/objects.ts'
-import { nameOf } from '../../../shared/access/index.ts'
+import { nameOf } from '../../../shared/service-spec/lookups.ts'
 import type * as Json from '../../../shared/api-types/releases.ts'
 import { toCauseJson } from '../../../shared/causes/json.ts'
 import { findReleaseCause, formatPublicCause, toPublicCause } from '../../../shared/causes/releases.ts'

@@ -4,7 +4,7 @@
  */
 import type { CreateRunRequest } from '../../../../proto/gen/runs.ts'
 import { ContainerSpec, Mount, MountType, Volume, type Task } from '../../../../proto/gen/objects.ts'
-import { nameOf } from '../../../shared/access/index.ts'
+import { nameOf } from '../../../shared/service-spec/lookups.ts'
 import { FIRST_POINT } from '../../../shared/api-types/volume-history.ts'
 import { failedPrecondition, invalidArgument, notFound } from '../../../shared/base/errors.ts'
 import { findServiceDatabase } from '../../../shared/service-spec/databases.ts'

@@ -9,7 +9,7 @@ import {
   type TaskSpec,
 } from '../../../../proto/gen/objects.ts'
 import type { CreateRunRequest } from '../../../../proto/gen/runs.ts'
-import { imagesIn, nameOf } from '../../../shared/access/index.ts'
+import { nameOf, imagesIn } from '../../../shared/service-spec/lookups.ts'
 import { isPlaceholder } from '../../../shared/releases/built-images.ts'
 import { failedPrecondition, notFound } from '../../../shared/base/errors.ts'
 import { checkReferences } from '../../control/dependencies.ts'

@@ -1,7 +1,7 @@
 /** Describes the progress of a one-off task, and decides when it must stop. Pure. */
 import { TaskState, type Task, type Volume } from '../../../../proto/gen/objects.ts'
 import type { RunStatus } from '../../../../proto/gen/runs.ts'
-import { nameOf } from '../../../shared/access/index.ts'
+import { nameOf } from '../../../shared/service-spec/lookups.ts'
 import type { RunProgress } from '../../../shared/api-types/routes/runs.ts'
 import { CONDITIONS, findBlockingCondition } from '../../../shared/causes/conditions.ts'
 import { findTaskCause } from '../../../shared/causes/tasks.ts'

@@ -1,7 +1,8 @@
 /** Turns the spec of a service into a one-off task. Pure. */
 import { ContainerSpec, MountType, Task, TaskState, type TaskSpec } from '../../../../proto/gen/objects.ts'
 import type { CreateRunRequest } from '../../../../proto/gen/runs.ts'
-import { findTaskContainment, nameOf } from '../../../shared/access/index.ts'
+import { findTaskContainment } from '../../../shared/access/index.ts'
+import { nameOf } from '../../../shared/service-spec/lookups.ts'
 import { conflict } from '../../../shared/base/errors.ts'
 import { RUN_USERS_LEVEL } from '../../../shared/base/feature-level.ts'
 import { findServiceDatabase } from '../../../shared/service-spec/databases.ts'

@@ -7,7 +7,8 @@ import {
   type StopOrder,
 } from '../../../../proto/gen/objects.ts'
 import type { StackActionRequest } from '../../../../proto/gen/stops.ts'
-import { authorizeServiceStart, nameOf } from '../../../shared/access/index.ts'
+import { authorizeServiceStart } from '../../../shared/access/index.ts'
+import { nameOf } from '../../../shared/service-spec/lookups.ts'
 import type { StackAction } from '../../../shared/api-types/stops.ts'
 import { failedPrecondition } from '../../../shared/base/errors.ts'
 import { staysStopped } from '../../../shared/service-spec/stops.ts'

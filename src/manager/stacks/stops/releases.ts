@@ -1,6 +1,6 @@
 /** Decides whether a stop, a start or a restart can run beside a release. Pure. */
 import { StepKind, type Release } from '../../../../proto/gen/objects.ts'
-import { findRunningRelease, requireChangeable } from '../../control/containment.ts'
+import { findRunningRelease, requireChangeable } from '../../control/access/containment.ts'
 import type { ReadView } from '../../store/index.ts'
 import { contentOf, hasEnded } from '../releases/model/records.ts'
 import { findUninterruptibleWork } from '../releases/model/open-work.ts'

@@ -1,7 +1,7 @@
 /** Chooses the services to which a command applies, as Compose does. Pure. */
 import { ReleaseOrigin, type ReleaseDependency, type Service } from '../../../../proto/gen/objects.ts'
 import type { StackActionRequest } from '../../../../proto/gen/stops.ts'
-import { nameOf } from '../../../shared/access/index.ts'
+import { nameOf } from '../../../shared/service-spec/lookups.ts'
 import type { StackAction } from '../../../shared/api-types/stops.ts'
 import { notFound } from '../../../shared/base/errors.ts'
 import { listServices } from '../../facts/stack-index.ts'

@@ -1,7 +1,7 @@
 /** Finds out how far a service has got with a stop or a start, and what it waits for. Pure. */
 import { DependencyCondition, ProcessPhase, TaskState } from '../../../../proto/gen/objects.ts'
 import type { Service, Task } from '../../../../proto/gen/objects.ts'
-import { nameOf } from '../../../shared/access/index.ts'
+import { nameOf } from '../../../shared/service-spec/lookups.ts'
 import type { ServiceState, StackState } from '../../../shared/api-types/stops.ts'
 import { findTaskError, formatTaskError, toPublicError } from '../../../shared/causes/task-sentences.ts'
 import type { WaitingStart } from '../../../shared/problems/index.ts'

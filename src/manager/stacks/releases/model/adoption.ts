@@ -5,7 +5,7 @@
  * creates that volume by renaming the anonymous one. A later task of the slot waits for it, as for any volume.
  */
 import { ServiceSpec, type Node, type Service, type Task } from '../../../../../proto/gen/objects.ts'
-import { imagesIn, nameOf } from '../../../../shared/access/index.ts'
+import { nameOf, imagesIn } from '../../../../shared/service-spec/lookups.ts'
 import { SLOT_PLACEHOLDER, toSlotVolumeSource } from '../../../../shared/api-types/slot-volumes.ts'
 import { SLOT_VOLUMES_LEVEL } from '../../../../shared/base/feature-level.ts'
 import { newClusterObjectId } from '../../../../shared/base/ids.ts'

@@ -1,7 +1,7 @@
 /** Takes from a spec the ports, routes and names that other services need back. Pure. */
 import { isDeepStrictEqual } from 'node:util'
 import type { Service, ServiceSpec, Task, TaskSpec } from '../../../../../proto/gen/objects.ts'
-import { nameOf } from '../../../../shared/access/index.ts'
+import { nameOf } from '../../../../shared/service-spec/lookups.ts'
 import { hostOf, parseRoutes, routeLabels, type Labels } from '../../../../shared/http-routes/index.ts'
 import { containerOf } from '../../../facts/service-state.ts'
 import type { ReadView } from '../../../store/index.ts'

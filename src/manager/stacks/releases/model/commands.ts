@@ -1,7 +1,7 @@
 /** Reads the releases that have prepared a command of `essaim compose run`. See docs/design/runs.md. Pure. */
 import { ReleaseOrigin, ReleaseState, type TaskSpec } from '../../../../../proto/gen/objects.ts'
 import type { Release, ReleaseContent, ReleaseService, ServiceSpec } from '../../../../../proto/gen/objects.ts'
-import { imagesIn, nameOf } from '../../../../shared/access/index.ts'
+import { nameOf, imagesIn } from '../../../../shared/service-spec/lookups.ts'
 import { containerOf } from '../../../facts/service-state.ts'
 import { listServices } from '../../../facts/stack-index.ts'
 import type { ReadView } from '../../../store/index.ts'

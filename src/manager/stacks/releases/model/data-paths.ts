@@ -1,7 +1,7 @@
 /** Decides which anonymous volumes of a service become slot volumes, with what only the store knows. Pure. */
 import type { Service, ServiceSpec } from '../../../../../proto/gen/objects.ts'
 import { DATA_LABEL } from '../../../../shared/api-types/slot-volumes.ts'
-import { REPLICATED } from '../../../../shared/replication/index.ts'
+import { REPLICATED } from '../../../../shared/volumes/drivers.ts'
 import { classifyPaths, listLabelledPaths, listSlotPaths } from '../../../../shared/service-spec/slot-volumes.ts'
 import type { AnonymousPaths } from '../../../../shared/service-spec/slot-volumes.ts'
 import { keepMigratedData } from '../../../control/migrated-data.ts'

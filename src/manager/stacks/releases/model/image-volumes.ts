@@ -1,6 +1,6 @@
 /** Looks up which volumes the image of a service declares. Pure. */
 import type { ReleaseService, Service } from '../../../../../proto/gen/objects.ts'
-import { imagesIn, nameOf } from '../../../../shared/access/index.ts'
+import { nameOf, imagesIn } from '../../../../shared/service-spec/lookups.ts'
 import { toImageVolumes } from '../../../../shared/service-spec/slot-volumes.ts'
 import type { ReadView } from '../../../store/index.ts'
 import { imagesOfStack } from '../../images/index.ts'

@@ -7,7 +7,7 @@ import {
   type Service,
   type Task,
 } from '../../../../../proto/gen/objects.ts'
-import { nameOf } from '../../../../shared/access/index.ts'
+import { nameOf } from '../../../../shared/service-spec/lookups.ts'
 import { CONDITIONS, findBlockingCondition } from '../../../../shared/causes/conditions.ts'
 import type { ReleaseCause } from '../../../../shared/causes/releases.ts'
 import { findTaskError, formatTaskError, toPublicError } from '../../../../shared/causes/task-sentences.ts'

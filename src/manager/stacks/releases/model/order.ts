@@ -1,7 +1,7 @@
 /** Decides in which order the services of a release are changed. Pure. */
 import { DependencyCondition, StepKind, type ReleaseDependency } from '../../../../../proto/gen/objects.ts'
 import type { ReleaseService, ReleaseStep, Service } from '../../../../../proto/gen/objects.ts'
-import { nameOf } from '../../../../shared/access/index.ts'
+import { nameOf } from '../../../../shared/service-spec/lookups.ts'
 import { invalidArgument } from '../../../../shared/base/errors.ts'
 import { isAwaited } from '../../../volumes/index.ts'
 import { newStep } from './records.ts'

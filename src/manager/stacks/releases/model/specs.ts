@@ -7,7 +7,7 @@ import {
   type ServiceSpec,
 } from '../../../../../proto/gen/objects.ts'
 import type { Mount_Seed } from '../../../../../proto/gen/objects.ts'
-import { nameOf } from '../../../../shared/access/index.ts'
+import { nameOf } from '../../../../shared/service-spec/lookups.ts'
 import type { ReleaseFieldChange } from '../../../../shared/api-types/releases.ts'
 import { IMAGE_LABEL } from '../../../../shared/base/stack-labels.ts'
 import { compareSpecs, type SpecDifference } from '../../../../shared/compose/spec-changes.ts'

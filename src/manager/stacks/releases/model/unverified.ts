@@ -3,7 +3,7 @@
  * release verifies them again. See docs/design/releases.md#after-a-failure.
  */
 import type { ReleaseService, Service } from '../../../../../proto/gen/objects.ts'
-import { nameOf } from '../../../../shared/access/index.ts'
+import { nameOf } from '../../../../shared/service-spec/lookups.ts'
 import { failedPrecondition } from '../../../../shared/base/errors.ts'
 import { ISOLATED_FAILURES_LEVEL, UNVERIFIED_SERVICES_LEVEL } from '../../../../shared/base/feature-level.ts'
 import type { ReadView, WriteView } from '../../../store/index.ts'

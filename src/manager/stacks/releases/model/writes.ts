@@ -13,15 +13,15 @@ import {
   ADMIN,
   checkResourceLimits,
   findAdminsAccess,
-  imagesIn,
   mayDeploy,
 } from '../../../../shared/access/index.ts'
+import { imagesIn } from '../../../../shared/service-spec/lookups.ts'
 import { refusal, withConstraintOf } from '../../../../shared/access/index.ts'
 import { notImplemented } from '../../../../shared/base/errors.ts'
 import { newClusterObjectId } from '../../../../shared/base/ids.ts'
 import type { Random } from '../../../../shared/base/random.ts'
 import { BOOT_IDS_LEVEL } from '../../../../shared/base/feature-level.ts'
-import { actAs, type Actor } from '../../../control/as-user.ts'
+import { actAs, type Actor } from '../../../control/access/as-user.ts'
 import { find } from '../../../control/references.ts'
 import { addService, changeService, loginFor } from '../../../control/services.ts'
 import { validateServiceSpec } from '../../../control/validate/service.ts'

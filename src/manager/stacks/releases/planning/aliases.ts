@@ -1,6 +1,6 @@
 /** Warns about aliases that other stacks can no longer resolve after a service's first change in a delegated stack. */
 import type { Service } from '../../../../../proto/gen/objects.ts'
-import { nameOf } from '../../../../shared/access/index.ts'
+import { nameOf } from '../../../../shared/service-spec/lookups.ts'
 import { CONFINED_LABEL, isPublicAlias, ownerOf } from '../../../../shared/base/stack-labels.ts'
 import type { ReleaseEffect } from '../../../../shared/risks/index.ts'
 import type { ReadView } from '../../../store/index.ts'

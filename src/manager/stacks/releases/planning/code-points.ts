@@ -2,7 +2,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import { ReleasePoint } from '../../../../../proto/gen/objects.ts'
 import type { ReleaseService, ServiceSpec, Volume } from '../../../../../proto/gen/objects.ts'
-import { imagesIn } from '../../../../shared/access/index.ts'
+import { imagesIn } from '../../../../shared/service-spec/lookups.ts'
 import { newClusterObjectId } from '../../../../shared/base/ids.ts'
 import { MAX_COPIED_POINT_BYTES } from '../../../../shared/volumes/volume-limits.ts'
 import { groupVolumes } from '../../../backup/coverage.ts'

@@ -4,7 +4,7 @@
  */
 import { ReleaseService, ServiceSpec, TaskSpec, type ReleaseContent } from '../../../../../proto/gen/objects.ts'
 import type { DesiredStack } from '../../../../../proto/gen/releases.ts'
-import { imagesIn } from '../../../../shared/access/index.ts'
+import { imagesIn } from '../../../../shared/service-spec/lookups.ts'
 import { invalidArgument } from '../../../../shared/base/errors.ts'
 import { isPlaceholder } from '../../../../shared/releases/built-images.ts'
 import { fitName } from '../../../../shared/releases/fit-name.ts'

@@ -1,12 +1,7 @@
 /** The parts of a plan that depend on whether its stack is contained. */
 import type { ReleaseService, Service, ServiceSpec, TaskSpec } from '../../../../../proto/gen/objects.ts'
-import {
-  findHostUse,
-  findTaskContainment,
-  isContained,
-  nameOf,
-  namesHostGateway,
-} from '../../../../shared/access/index.ts'
+import { findHostUse, findTaskContainment, isContained, namesHostGateway } from '../../../../shared/access/index.ts'
+import { nameOf } from '../../../../shared/service-spec/lookups.ts'
 import { ownerOf } from '../../../../shared/base/stack-labels.ts'
 import type { ReleaseEffect } from '../../../../shared/risks/index.ts'
 import { isPreview } from '../../../facts/previews.ts'

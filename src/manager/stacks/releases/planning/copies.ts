@@ -13,8 +13,8 @@ import {
   mayDeploy,
   refusal,
   checkVolumeLimit,
-  nameOf,
 } from '../../../../shared/access/index.ts'
+import { nameOf } from '../../../../shared/service-spec/lookups.ts'
 import { invalidArgument } from '../../../../shared/base/errors.ts'
 import { findSharedWrites, listUncopied, planCopies } from '../../../backup/index.ts'
 import type { ReleaseChange } from '../../../../shared/api-types/releases.ts'

@@ -8,7 +8,7 @@ import {
   StepKind,
 } from '../../../../../proto/gen/objects.ts'
 import type { Release, ReleaseStep, RestorePoint, Volume } from '../../../../../proto/gen/objects.ts'
-import { nameOf } from '../../../../shared/access/index.ts'
+import { nameOf } from '../../../../shared/service-spec/lookups.ts'
 import { newClusterObjectId } from '../../../../shared/base/ids.ts'
 import { formatRfc3339 } from '../../../../shared/base/units.ts'
 import type { ReleaseEffect } from '../../../../shared/risks/index.ts'

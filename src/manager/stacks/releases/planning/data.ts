@@ -2,7 +2,7 @@
 import { MountType, ReleaseState } from '../../../../../proto/gen/objects.ts'
 import type { Mount, ReleaseService, Service, ServiceSpec } from '../../../../../proto/gen/objects.ts'
 import type { ReleaseRequest } from '../../../../../proto/gen/releases.ts'
-import { nameOf } from '../../../../shared/access/index.ts'
+import { nameOf } from '../../../../shared/service-spec/lookups.ts'
 import { UPGRADE_DATABASE } from '../../../../shared/releases/database-upgrades.ts'
 import { listDataMounts } from '../../../../shared/service-spec/data-mounts.ts'
 import { findServiceDatabase } from '../../../../shared/service-spec/databases.ts'

@@ -3,7 +3,7 @@ import type { ReleaseContent_Reference as Reference, RestorePoint } from '../../
 import type { ReleaseChange, ReleasePlan } from '../../../../shared/api-types/releases.ts'
 import { naming } from '../../../../shared/base/errors.ts'
 import { requireAllowed, type ReleaseEffect } from '../../../../shared/risks/index.ts'
-import type { Actor } from '../../../control/as-user.ts'
+import type { Actor } from '../../../control/access/as-user.ts'
 import type { SamplesByNode } from '../../../placement/index.ts'
 import type { WriteView } from '../../../store/index.ts'
 import { OverlapBudget } from '../../../task-rules/overlap-budget.ts'

@@ -1,7 +1,7 @@
 /** Chooses the node of each service with host directories. See docs/design/data-guards.md#host-directories. */
 import { MountType, type Node, type ReleaseService, type ServiceSpec } from '../../../../../proto/gen/objects.ts'
 import type { DesiredStack, HostPath } from '../../../../../proto/gen/releases.ts'
-import { nameOf } from '../../../../shared/access/index.ts'
+import { nameOf } from '../../../../shared/service-spec/lookups.ts'
 import { HOST_DIRECTORIES_LABEL } from '../../../../shared/volumes/host-directories.ts'
 import { mayHaveRun } from '../../../../shared/service-spec/process.ts'
 import { belongsOn, takesTasks } from '../../../placement/index.ts'

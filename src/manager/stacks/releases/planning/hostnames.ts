@@ -3,7 +3,7 @@
  * host, and starts empty under another hostname. See docs/design/identity.md for why it does not inherit the old one.
  */
 import type { Service } from '../../../../../proto/gen/objects.ts'
-import { nameOf } from '../../../../shared/access/index.ts'
+import { nameOf } from '../../../../shared/service-spec/lookups.ts'
 import { repositoryOf } from '../../../../shared/service-spec/databases.ts'
 import { withReplicaHostname } from '../../../identity/index.ts'
 import { containerOf } from '../../../facts/service-state.ts'

@@ -1,7 +1,7 @@
 /** Asks for consent to a deployment that looks like a mistake. An ordinary deployment must raise no question. */
 import { ReleaseOrigin, ReleaseState, type Release, type Service } from '../../../../../proto/gen/objects.ts'
 import type { OpenPorts, DesiredStack } from '../../../../../proto/gen/releases.ts'
-import { nameOf } from '../../../../shared/access/index.ts'
+import { nameOf } from '../../../../shared/service-spec/lookups.ts'
 import type { ReleaseProject } from '../../../../shared/api-types/releases.ts'
 import { hostsOf, listNewRoutedPorts, parseRoutes } from '../../../../shared/http-routes/index.ts'
 import { isOtherProject } from '../../../../shared/releases/projects.ts'

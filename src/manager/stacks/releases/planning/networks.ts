@@ -2,7 +2,7 @@
 import ipaddr from 'ipaddr.js'
 import type { Network, NetworkSpec } from '../../../../../proto/gen/objects.ts'
 import type { DesiredStack } from '../../../../../proto/gen/releases.ts'
-import { nameOf } from '../../../../shared/access/index.ts'
+import { nameOf } from '../../../../shared/service-spec/lookups.ts'
 import { failedPrecondition, hasCode, notFound } from '../../../../shared/base/errors.ts'
 import { newClusterObjectId } from '../../../../shared/base/ids.ts'
 import { OWNER_LABEL } from '../../../../shared/base/stack-labels.ts'

@@ -1,7 +1,7 @@
 /** Decides whether a release has a working version of its stack to return to. Pure. */
 import type { Service } from '../../../../../proto/gen/objects.ts'
 import type { DesiredStack } from '../../../../../proto/gen/releases.ts'
-import { nameOf } from '../../../../shared/access/index.ts'
+import { nameOf } from '../../../../shared/service-spec/lookups.ts'
 import { listServices } from '../../../facts/stack-index.ts'
 import type { ReadView } from '../../../store/index.ts'
 import { isDead } from '../../../task-rules/task-life.ts'

@@ -10,7 +10,7 @@ import {
   type Service,
 } from '../../../../../proto/gen/objects.ts'
 import type { DesiredStack } from '../../../../../proto/gen/releases.ts'
-import { nameOf } from '../../../../shared/access/index.ts'
+import { nameOf } from '../../../../shared/service-spec/lookups.ts'
 import type { ReleaseInputs } from '../../../../shared/api-types/releases.ts'
 import { runsDatabase } from '../../../volumes/index.ts'
 import { contentOf, hasTakenEffect, listReleases } from '../model/records.ts'

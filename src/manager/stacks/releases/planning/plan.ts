@@ -10,7 +10,7 @@ import { actForStack, ADMIN, isDelegated } from '../../../../shared/access/index
 import { type ReleasePlan } from '../../../../shared/api-types/releases.ts'
 import { failedPrecondition, invalidArgument } from '../../../../shared/base/errors.ts'
 import { SKIP_TRAFFIC_CHECK } from '../../../../shared/releases/choices.ts'
-import { routeWarnings } from '../../../control/http.ts'
+import { routeWarnings } from '../../../control/http/http.ts'
 import type { SamplesByNode } from '../../../placement/index.ts'
 import { containIfNew } from '../../../access/stack-settings.ts'
 import type { ReadView } from '../../../store/index.ts'

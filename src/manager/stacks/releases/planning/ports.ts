@@ -1,10 +1,11 @@
 /** Lists the ports and domains that a release opens, and asks about new ports that probably should not be public. */
 import type { PortConfig, ReleaseService, Service } from '../../../../../proto/gen/objects.ts'
-import { nameOf } from '../../../../shared/access/index.ts'
+import { nameOf } from '../../../../shared/service-spec/lookups.ts'
 import { describeExposure, type ExposedPort } from '../../../../shared/problems/index.ts'
 import { shortenOpenings } from '../../../../shared/risks/effects/access.ts'
 import { formatPort, isAccepted, listExposedPorts, listPublicPorts } from '../../../http-routes/exposed-ports.ts'
-import { hasRoutes, isOnHostNetwork } from '../../../http-routes/http-services.ts'
+import { hasRoutes } from '../../../http-routes/http-services.ts'
+import { isOnHostNetwork } from '../../../facts/service-state.ts'
 import { listServices } from '../../../facts/stack-index.ts'
 import type { ReadView } from '../../../store/index.ts'
 import type { Draft } from './draft.ts'

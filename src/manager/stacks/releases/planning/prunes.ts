@@ -1,6 +1,6 @@
 /** Protects the routes of a stack from the removal of a service that they need. */
 import type { Service } from '../../../../../proto/gen/objects.ts'
-import { nameOf } from '../../../../shared/access/index.ts'
+import { nameOf } from '../../../../shared/service-spec/lookups.ts'
 import { hasRoutes } from '../../../http-routes/http-services.ts'
 import type { ReadView } from '../../../store/index.ts'
 import { findLinks, listNeededServices } from '../../../task-rules/route-needs.ts'

@@ -4,7 +4,7 @@
  */
 import { MountType, type Mount, type ServiceSpec } from '../../../../../proto/gen/objects.ts'
 import type { DesiredStack } from '../../../../../proto/gen/releases.ts'
-import { nameOf } from '../../../../shared/access/index.ts'
+import { nameOf } from '../../../../shared/service-spec/lookups.ts'
 import type { ReleaseInputs, ShippedListing } from '../../../../shared/api-types/releases.ts'
 import { hasSameContent, type FileList } from '../../../../shared/api-types/seeds.ts'
 import { formatNames } from '../../../../shared/api-types/stack-variables.ts'

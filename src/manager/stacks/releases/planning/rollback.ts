@@ -2,7 +2,7 @@
 import { ReleaseOrigin, ReleaseState, type FileReference, type Release } from '../../../../../proto/gen/objects.ts'
 import type { ReleaseContent, ReleaseService, Service, ServiceSpec } from '../../../../../proto/gen/objects.ts'
 import { DesiredStack, type RollbackTarget } from '../../../../../proto/gen/releases.ts'
-import { imagesIn, nameOf } from '../../../../shared/access/index.ts'
+import { nameOf, imagesIn } from '../../../../shared/service-spec/lookups.ts'
 import { isPlaceholder } from '../../../../shared/releases/built-images.ts'
 import { failedPrecondition, notFound } from '../../../../shared/base/errors.ts'
 import { ownerOf } from '../../../../shared/base/stack-labels.ts'

@@ -10,7 +10,7 @@ import type {
   ServiceSpec,
 } from '../../../../../proto/gen/objects.ts'
 import { RebuildPolicy, type DesiredStack, type SeedChange } from '../../../../../proto/gen/releases.ts'
-import { imagesIn, nameOf } from '../../../../shared/access/index.ts'
+import { nameOf, imagesIn } from '../../../../shared/service-spec/lookups.ts'
 import type { ReleaseFieldChange } from '../../../../shared/api-types/releases.ts'
 import { failedPrecondition } from '../../../../shared/base/errors.ts'
 import { isPlaceholder, isShippedPlaceholder } from '../../../../shared/releases/built-images.ts'

@@ -2,7 +2,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import { MountType, NodeAvailability } from '../../../../../proto/gen/objects.ts'
 import type { Service, ServiceSpec } from '../../../../../proto/gen/objects.ts'
-import { nameOf } from '../../../../shared/access/index.ts'
+import { nameOf } from '../../../../shared/service-spec/lookups.ts'
 import type { ReleaseEffect } from '../../../../shared/risks/index.ts'
 import { belongsOn } from '../../../placement/index.ts'
 import { containerOf } from '../../../facts/service-state.ts'

@@ -1,7 +1,7 @@
 /** Finds out which services of a release must wait for each other, and when the pruned services are removed. */
 import assert from 'node:assert/strict'
 import type { ReleaseDependency, ReleaseService, Service, ServiceSpec } from '../../../../../proto/gen/objects.ts'
-import { nameOf } from '../../../../shared/access/index.ts'
+import { nameOf } from '../../../../shared/service-spec/lookups.ts'
 import { invalidArgument } from '../../../../shared/base/errors.ts'
 import type { ReadView } from '../../../store/index.ts'
 import { isAwaited, listDisplaced, runsDatabase } from '../../../volumes/index.ts'

@@ -1,7 +1,7 @@
 /** Gives the services of a release their slot volumes. See "Slot volumes" in docs/design/volumes.md. */
 import type { ReleaseService, Service, ServiceSpec } from '../../../../../proto/gen/objects.ts'
 import type { DesiredStack } from '../../../../../proto/gen/releases.ts'
-import { nameOf } from '../../../../shared/access/index.ts'
+import { nameOf } from '../../../../shared/service-spec/lookups.ts'
 import { DATA_LABEL, SCRATCH_LABEL, SLOT_PLACEHOLDER } from '../../../../shared/api-types/slot-volumes.ts'
 import { toSlotVolumeSource } from '../../../../shared/api-types/slot-volumes.ts'
 import { keepSlotVolumes, listSlotPaths } from '../../../../shared/service-spec/slot-volumes.ts'

@@ -1,7 +1,8 @@
 /** Lets an admin's release take the names and ports that delegated stacks have used first. */
 import { PublishMode, type PortConfig, type ReleaseService, type Service } from '../../../../../proto/gen/objects.ts'
 import type { DesiredStack } from '../../../../../proto/gen/releases.ts'
-import { isDelegated, nameOf } from '../../../../shared/access/index.ts'
+import { isDelegated } from '../../../../shared/access/index.ts'
+import { nameOf } from '../../../../shared/service-spec/lookups.ts'
 import { ownerOf } from '../../../../shared/base/stack-labels.ts'
 import { nextSpecVersion } from '../../../facts/service-state.ts'
 import { removeService, writeService } from '../../../task-rules/service-versions.ts'

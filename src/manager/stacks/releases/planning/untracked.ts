@@ -1,7 +1,7 @@
 /** Asks before a release replaces a secret or config that git does not track. See docs/guides/project-files.md. */
 import { ReleaseOrigin } from '../../../../../proto/gen/objects.ts'
 import type { DesiredStack } from '../../../../../proto/gen/releases.ts'
-import { nameOf } from '../../../../shared/access/index.ts'
+import { nameOf } from '../../../../shared/service-spec/lookups.ts'
 import type { ReleaseProject } from '../../../../shared/api-types/releases.ts'
 import { contentOf, hasTakenEffect, listReleases } from '../model/records.ts'
 import type { Draft } from './draft.ts'

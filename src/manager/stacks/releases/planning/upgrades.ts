@@ -1,7 +1,7 @@
 /** Plans `--upgrade-database`, which takes the files of PostgreSQL to a new major version. */
 import { type Service, type ServiceSpec } from '../../../../../proto/gen/objects.ts'
 import type { Volume } from '../../../../../proto/gen/objects.ts'
-import { nameOf } from '../../../../shared/access/index.ts'
+import { nameOf } from '../../../../shared/service-spec/lookups.ts'
 import { failedPrecondition } from '../../../../shared/base/errors.ts'
 import { needsPeers } from '../../../../shared/service-spec/databases.ts'
 import { belongsOn } from '../../../placement/index.ts'

@@ -1,6 +1,7 @@
 /** Checks the size, names and labels of a requested stack. The control API checks each object later. */
 import type { DesiredStack } from '../../../../../proto/gen/releases.ts'
-import { checkSpecSize, nameOf } from '../../../../shared/access/index.ts'
+import { checkSpecSize } from '../../../../shared/access/index.ts'
+import { nameOf } from '../../../../shared/service-spec/lookups.ts'
 import { MAX_RELEASE_SERVICES } from '../../../../shared/api-types/releases.ts'
 import { invalidArgument, naming } from '../../../../shared/base/errors.ts'
 import { STACK_LABEL } from '../../../../shared/base/stack-labels.ts'

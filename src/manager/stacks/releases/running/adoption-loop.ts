@@ -3,7 +3,7 @@
  * from an old backup, or have an image that no manager could read, or that came with an update of one service.
  */
 import { TaskState, type Service } from '../../../../../proto/gen/objects.ts'
-import { nameOf } from '../../../../shared/access/index.ts'
+import { nameOf } from '../../../../shared/service-spec/lookups.ts'
 import type { Clock } from '../../../../shared/base/clock.ts'
 import { hasCode } from '../../../../shared/base/errors.ts'
 import type { Logger } from '../../../../shared/base/logger.ts'

@@ -21,7 +21,7 @@ import {
   type Service,
   type ServiceSpec,
 } from '../../../../../proto/gen/objects.ts'
-import { nameOf } from '../../../../shared/access/index.ts'
+import { nameOf } from '../../../../shared/service-spec/lookups.ts'
 import type { ReleaseChange } from '../../../../shared/api-types/releases.ts'
 import type { ReleaseCause } from '../../../../shared/causes/releases.ts'
 import { isSameEndpoint, isSameTask } from '../../../task-rules/same-spec.ts'

@@ -1,5 +1,5 @@
 /** Carries out a deployment that only starts replicas. It needs no release, because there is nothing to roll back. */
-import { nameOf } from '../../../../shared/access/index.ts'
+import { nameOf } from '../../../../shared/service-spec/lookups.ts'
 import { listServices } from '../../../facts/stack-index.ts'
 import { recordStart } from '../../stops/commands.ts'
 import { readDependencies } from '../../stops/selection.ts'

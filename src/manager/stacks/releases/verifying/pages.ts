@@ -4,7 +4,7 @@
  */
 import type { VisitedPage } from '../../../../../proto/gen/control.ts'
 import { FailureAction, StepKind, TaskState } from '../../../../../proto/gen/objects.ts'
-import { nameOf } from '../../../../shared/access/index.ts'
+import { nameOf } from '../../../../shared/service-spec/lookups.ts'
 import { formatPublicCause, type PageFailure } from '../../../../shared/causes/releases.ts'
 import { findPhase } from '../../../facts/release-stages.ts'
 import { newestFirst, stateOf } from '../../../task-rules/task-life.ts'

@@ -7,7 +7,7 @@ import {
   type Service,
   type Task,
 } from '../../../../../proto/gen/objects.ts'
-import { nameOf } from '../../../../shared/access/index.ts'
+import { nameOf } from '../../../../shared/service-spec/lookups.ts'
 import { findTaskCause } from '../../../../shared/causes/tasks.ts'
 import { findPhase } from '../../../facts/release-stages.ts'
 import { createdAtMs, stateOf } from '../../../task-rules/task-life.ts'

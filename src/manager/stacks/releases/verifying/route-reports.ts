@@ -7,7 +7,7 @@ import {
   type ServiceSpec,
 } from '../../../../../proto/gen/objects.ts'
 import { RequestWaits } from '../../../../../proto/gen/usage.ts'
-import { nameOf } from '../../../../shared/access/index.ts'
+import { nameOf } from '../../../../shared/service-spec/lookups.ts'
 import { hasRoutes } from '../../../http-routes/http-services.ts'
 import { findPhase, findStage, listWatchedRemovals, listWatchedUpdates } from '../../../facts/release-stages.ts'
 import { listNeededServices } from '../../../task-rules/route-needs.ts'

@@ -2,7 +2,7 @@
 import { TaskState } from '../../../../../proto/gen/objects.ts'
 import type { ReleaseStep, Service, Task } from '../../../../../proto/gen/objects.ts'
 import type { RequestWaits } from '../../../../../proto/gen/usage.ts'
-import { nameOf } from '../../../../shared/access/index.ts'
+import { nameOf } from '../../../../shared/service-spec/lookups.ts'
 import { GIT_USER } from '../../../../shared/api-types/git.ts'
 import { isTrafficFailure, type ReleaseCause, type TrafficFailure } from '../../../../shared/causes/releases.ts'
 import { SKIP_TRAFFIC_CHECK } from '../../../../shared/releases/choices.ts'

@@ -1,7 +1,7 @@
 /** Expands a release's templates with new variable values. A deployer may have written them, so they are untrusted. */
 import { isDeepStrictEqual } from 'node:util'
 import type { ServiceSpec } from '../../../../../../proto/gen/objects.ts'
-import { nameOf } from '../../../../../shared/access/index.ts'
+import { nameOf } from '../../../../../shared/service-spec/lookups.ts'
 import {
   selectUsed,
   type ServiceTemplates,

@@ -3,7 +3,7 @@
  * and no old password.
  */
 import type { Release, ReleaseService, ServiceSpec } from '../../../../../../proto/gen/objects.ts'
-import { nameOf } from '../../../../../shared/access/index.ts'
+import { nameOf } from '../../../../../shared/service-spec/lookups.ts'
 import {
   namesOf,
   type VariableFile,

@@ -1,6 +1,6 @@
 /** Finds the manual changes of services that `stack env apply` would overwrite. */
 import { ReleaseOrigin, ReleaseState, type Service, type ServiceSpec } from '../../../../../../proto/gen/objects.ts'
-import { nameOf } from '../../../../../shared/access/index.ts'
+import { nameOf } from '../../../../../shared/service-spec/lookups.ts'
 import type { ReleaseChange } from '../../../../../shared/api-types/releases.ts'
 import type { ReadView } from '../../../../store/index.ts'
 import { imageOf } from '../../model/databases.ts'

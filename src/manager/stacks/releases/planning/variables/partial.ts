@@ -1,6 +1,6 @@
 /** Records the variables of the services that a release leaves alone. They keep their templates and values. */
 import type { DesiredStack } from '../../../../../../proto/gen/releases.ts'
-import { nameOf } from '../../../../../shared/access/index.ts'
+import { nameOf } from '../../../../../shared/service-spec/lookups.ts'
 import type { RecordedSettings } from '../../../../../shared/api-types/stack-variables.ts'
 import { toGeneralVariables } from '../../../../../shared/compose/variables/expand.ts'
 import { listServices } from '../../../../facts/stack-index.ts'

@@ -1,7 +1,7 @@
 /** Regenerates the content of secrets and configs from their templates, with new variable values. */
 import { SecretSpec, type FileReference, type ServiceSpec } from '../../../../../../proto/gen/objects.ts'
 import type { DesiredStack } from '../../../../../../proto/gen/releases.ts'
-import { nameOf } from '../../../../../shared/access/index.ts'
+import { nameOf } from '../../../../../shared/service-spec/lookups.ts'
 import { failedPrecondition } from '../../../../../shared/base/errors.ts'
 import type { Draft } from '../draft.ts'
 import { baseNameOf, FILE_KINDS, findCurrentVersion, referencesOf, type PayloadKind } from '../files.ts'
