@@ -5,11 +5,10 @@
 import { TaskState, type Node, type NodeDescription } from '../../proto/gen/objects.ts'
 import { bestEffort } from '../shared/base/best-effort.ts'
 import { endsWithin, sleepUnlessAborted, type Clock } from '../shared/base/clock.ts'
-import { FEATURE_LEVEL, SHUTDOWNS_LEVEL } from '../shared/base/feature-level.ts'
 import type { Logger } from '../shared/base/logger.ts'
 import { hasProcess } from '../shared/service-spec/process.ts'
 import type { StatusReporter } from './agent/reporter.ts'
-import type { FrameFromManager, WorkerFeature } from './features/contract.ts'
+import type { WorkerFeature } from './features/contract.ts'
 import type { TaskRunner } from './tasks/runner.ts'
 import type { TaskSet } from './tasks/task-set.ts'
 
@@ -36,7 +35,6 @@ export class ShutdownReporter implements WorkerFeature {
   readonly #stopped = new AbortController()
   readonly #staleTaskIds = new Set<string>()
   #shutdown: NodeDescription['shutdown']
-  #featureLevel = FEATURE_LEVEL
 
   constructor(components: ShutdownComponents) {
     this.#components = components
@@ -47,10 +45,6 @@ export class ShutdownReporter implements WorkerFeature {
     return { ...(this.#shutdown && { shutdown: this.#shutdown }), ...(ids.length > 0 && { staleTasks: { ids } }) }
   }
 
-  received(frame: FrameFromManager): void {
-    if (frame.$case === 'featureLevel') this.#featureLevel = frame.value
-  }
-
   stop(): void {
     this.#stopped.abort()
   }
@@ -58,7 +52,6 @@ export class ShutdownReporter implements WorkerFeature {
   /** See `NodeWorker.announceShutdown`. */
   async announce(): Promise<void> {
     const { clock, logger } = this.#components
-    if (this.#featureLevel < SHUTDOWNS_LEVEL) return
     await endsWithin(clock, ANNOUNCEMENT_TIMEOUT_MS, this.#withdrawTasks())
     if (this.#isWithdrawn()) logger.info({}, 'the tasks have left the load balancers')
     else logger.warn({}, 'no leader has confirmed the shutdown; requests to the tasks of this node may fail')

@@ -14,7 +14,6 @@ import {
   toAdditionLabels,
 } from '../../shared/api-types/migration-labels.ts'
 import { containerOf } from '../facts/service-state.ts'
-import type { ReadView } from '../store/index.ts'
 import { withFileRules } from '../task-rules/exit-marks.ts'
 
 interface KeptAdditions {
@@ -24,10 +23,10 @@ interface KeptAdditions {
 }
 
 /** Gives a new service the traits of a release's service, if it was a service of a Compose project. */
-export function withMigratedTraits(view: ReadView, service: Service): Service {
+export function withMigratedTraits(service: Service): Service {
   const isFromCompose = service.spec?.annotations?.labels[HOSTNAMES_LABEL] !== undefined
   if (!isFromCompose) return service
-  return withFileRules(view, { ...service, behavesAsInCompose: true })
+  return withFileRules({ ...service, behavesAsInCompose: true })
 }
 
 /** Returns `next` with the additions of `current` that it would drop unknowingly. */

@@ -164,7 +164,7 @@ export function addService(
   const name = accepted.annotations?.name ?? ''
   const taken = `name conflicts with an existing object: service ${name} already exists`
   requireFreeName(view, 'service', accepted.annotations, taken)
-  const created = withMigratedTraits(view, { ...newService(id, accepted, change.atMs), ...traits })
+  const created = withMigratedTraits({ ...newService(id, accepted, change.atMs), ...traits })
   const service = withInheritedPlaces(view, created)
   requireIngress(view, service)
   checkHttpPorts(view, service)

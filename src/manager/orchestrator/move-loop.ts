@@ -9,7 +9,6 @@
 import { TaskState, type Node, type Service, type Task } from '../../../proto/gen/objects.ts'
 import type { NodeSample } from '../../../proto/gen/usage.ts'
 import { findTaskContainment } from '../../shared/access/index.ts'
-import { DECLARED_SPREAD_LEVEL } from '../../shared/base/feature-level.ts'
 import { computeBalance, memoryForTasks, type MemoryBalance, type SamplesByNode } from '../placement/index.ts'
 import { RoundLoop, type Cleanup } from '../loop/round-loop.ts'
 import { mayRelievePressure } from '../facts/service-state.ts'
@@ -207,10 +206,9 @@ export class MoveLoop extends RoundLoop {
       clock.monotonicMs() - (this.#returnedAtMs.get(id) ?? -Infinity) >= STEADY_MS
     // A new leader does not know which nodes have just returned, so it waits before it moves anything unasked.
     const knowsNodes = clock.monotonicMs() - this.#electedAtMs >= STEADY_MS
-    const meetsPreferences = knowsNodes && (view.cluster()?.featureLevel ?? 0) >= DECLARED_SPREAD_LEVEL
     for (const id of this.#rebalanced) {
       const service = view.get('service', id)
-      if (service && (meetsPreferences || service.spec?.rebalance === true))
+      if (service && (knowsNodes || service.spec?.rebalance === true))
         yield listRebalances(view, service, balanceOf, isSteady)
     }
   }

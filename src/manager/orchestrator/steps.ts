@@ -14,7 +14,6 @@ import { isServing, withDesiredState } from '../task-rules/task-life.ts'
 import { withStopOrder } from '../task-rules/stops.ts'
 import { writeService } from '../task-rules/service-versions.ts'
 import { afterRollback, hadFinishedBefore } from '../task-rules/ended.ts'
-import { hasExitsLevel } from '../task-rules/exit-marks.ts'
 import { findSupervision, needsFreshContainer } from '../task-rules/supervision.ts'
 import { planLeaving, withJoining } from './handover.ts'
 
@@ -66,7 +65,7 @@ const EXECUTORS: Executors = {
   create(view, { task }) {
     const supervision = findSupervision(view, view.get('service', task.serviceId))
     const replaced = task.predecessor && view.get('task', task.predecessor.taskId)
-    const followsCrashLoop = replaced !== undefined && needsFreshContainer(replaced) && hasExitsLevel(view)
+    const followsCrashLoop = replaced !== undefined && needsFreshContainer(replaced)
     const rules = { ...(supervision && { supervision }), ...(followsCrashLoop && { followsCrashLoop }) }
     view.create('task', withJoining(view, { ...task, ...rules }))
     preventRevokedStart(view, task.id)

@@ -6,7 +6,7 @@ import { toSlotKey } from '../../shared/service-spec/stops.ts'
 import { effectiveMode } from '../facts/service-state.ts'
 import type { ReadView, WriteView } from '../store/index.ts'
 import { eligibility } from './eligibility.ts'
-import { staysFinished, withFileRules, withFurtherRuns, withoutFurtherRuns, withRepeat } from './exit-marks.ts'
+import { staysFinished, withFileRules, withFurtherRuns, withRepeat } from './exit-marks.ts'
 import { shouldRestart } from './restart.ts'
 import { findRevivable, maybeRevive } from './revival.ts'
 import { isSameTask } from './same-spec.ts'
@@ -84,7 +84,7 @@ const hasFinishedReplicas = (view: ReadView, service: Service): boolean =>
 /** Returns the service as it must be stored when a user starts its ended replicas. Call it before they change. */
 export function withStart(view: ReadView, service: Service): Service {
   if (!hasFinishedReplicas(view, service)) return service
-  const consented = needsConsentToRepeat(view, service) ? withFileRules(view, service) : service
+  const consented = needsConsentToRepeat(view, service) ? withFileRules(service) : service
   return withRepeat(view, withFurtherRuns(consented))
 }
 
@@ -104,7 +104,7 @@ export function afterChange(view: ReadView, before: Service, next: Service): Ser
 
 /** Returns a service that had finished, and that a rollback has given an earlier spec. That spec must not run. */
 export function afterRollback(view: ReadView, restored: Service): Service {
-  return mayFinish(view, restored) ? withoutFurtherRuns(view, restored) : restored
+  return mayFinish(view, restored) ? { ...restored, staysFinished: true } : restored
 }
 
 /** Returns true if the service had finished before it got its current spec. */

@@ -1,6 +1,5 @@
 /** Decides when a stop has taken effect, and records the stops of single replicas. See docs/design/stops.md. Pure. */
 import { ServiceStop, TaskState, type LocalOrder, type Service, type Task } from '../../../proto/gen/objects.ts'
-import { BOOT_IDS_LEVEL } from '../../shared/base/feature-level.ts'
 import { isFinished } from '../../shared/service-spec/process.ts'
 import { findStopOrder, isStoppedTask, toSlotKey, staysStopped } from '../../shared/service-spec/stops.ts'
 import type { ReadView, WriteView } from '../store/index.ts'
@@ -95,7 +94,7 @@ export function recordLocalOrder(view: WriteView, taskId: string, order: LocalOr
     view.update('task', { ...acknowledged, stop: undefined, desiredState: TaskState.RUNNING })
     return
   }
-  const ownOrder = stop?.order && { ...stop.order, bootId: chooseBootId(view, service, task, order) }
+  const ownOrder = stop?.order && { ...stop.order, bootId: chooseBootId(service, task, order) }
   view.update('task', { ...withStopOrder(acknowledged, ownOrder), desiredState: TaskState.READY })
 }
 
@@ -103,8 +102,7 @@ export function recordLocalOrder(view: WriteView, taskId: string, order: LocalOr
  * Returns the `StopOrder.bootId` for a `docker stop`. A replica that `stack stop` has already stopped gets none,
  * because that stop is meant to outlast a reboot.
  */
-function chooseBootId(view: ReadView, service: Service, task: Task, order: LocalOrder): string | undefined {
-  if ((view.cluster()?.featureLevel ?? 0) < BOOT_IDS_LEVEL) return undefined
+function chooseBootId(service: Service, task: Task, order: LocalOrder): string | undefined {
   const wasStopped = staysStopped(service) && findStopOrder(service, toSlotKey(task)) !== undefined
   if (wasStopped && task.stop?.bootId === undefined) return undefined
   return order.bootId?.slice(0, MAX_BOOT_ID_LENGTH)

@@ -14,10 +14,7 @@ export const FEATURE_LEVEL = 13
  * The level of the oldest build that can be in a cluster with this one. Its features need no check. A store from an old
  * disk or backup may have a lower level, but gets these features too, so all new log entries have at least this level.
  */
-export const OLDEST_LEVEL = 11
-
-/** From this level on, a service with placement preferences gets that spread back by itself. */
-export const DECLARED_SPREAD_LEVEL = 12
+export const OLDEST_LEVEL = 12
 
 /** Below this level, database servers could share their files. A restored backup of a cluster may have such a level. */
 export const DATABASES_LEVEL = 7
@@ -31,35 +28,14 @@ export const SLOT_VOLUMES_LEVEL = 10
 /** Below this level, no grant was marked for a review. A restored backup of a cluster may have such a level. */
 export const GRANT_REVIEWS_LEVEL = 11
 
-/** Below this level, a delegation granted the names of images. */
+/** Below this level, a delegation granted the names of images. A restored backup may have such a level. */
 export const IMAGE_REVIEWS_LEVEL = 12
-
-/** Needed for the marks of services and tasks that decide what follows an exit. Version 0.5.0 has `Service.setup`. */
-export const EXITS_LEVEL = 12
 
 /** Needed to record that a finished service is repeated, so that the exit of that run is final. */
 export const REPEATS_LEVEL = 13
 
 /** From this level on, a release may continue after a failure. An earlier leader would report it as complete. */
 export const ISOLATED_FAILURES_LEVEL = 13
-
-/** Needed to tell whether a `docker stop` has outlasted a reboot, and whether Docker would have ended it then. */
-export const BOOT_IDS_LEVEL = 12
-
-/** From this level on, the store records that a machine shuts down, and which statuses its reboot has made stale. */
-export const SHUTDOWNS_LEVEL = 12
-
-/** A node of this level counts the sockets of a task that is about to move. */
-export const SOCKET_COUNTS_LEVEL = 12
-
-/** Needed to record that a release skips its rollback, and which services the next release has to verify again. */
-export const UNVERIFIED_SERVICES_LEVEL = 12
-
-/** From this level on, a run records the name of its user. Earlier managers would drop it. */
-export const RUN_USERS_LEVEL = 12
-
-/** From this level on, a stack's account records that it has lost a grant. Earlier managers would drop that. */
-export const REVOCATION_LEVEL = 12
 
 /** From this level on, a task records when it was told to stop. Earlier managers would drop that. */
 export const STOPPING_TIMES_LEVEL = 13

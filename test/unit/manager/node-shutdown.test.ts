@@ -1,16 +1,9 @@
 /** Machines of a simulated cluster shut down and return. The managers and agents are the real ones. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import {
-  Maintenance,
-  NodeAvailability,
-  NodeState,
-  UpdateOrder,
-  type NodeDescription,
-} from '../../../proto/gen/objects.ts'
+import { NodeAvailability, UpdateOrder, type NodeDescription } from '../../../proto/gen/objects.ts'
 import { writeNode } from '../../../src/manager/dispatcher/leader/writes.ts'
 import { describeNodes } from '../../../src/manager/replication/groups.ts'
-import { SHUTDOWNS_LEVEL } from '../../../src/shared/base/feature-level.ts'
 import { SimWorker } from '../../sim/cluster-worker.ts'
 import { ReleaseScene, type StackSketch } from '../../sim/release-scene.ts'
 
@@ -277,24 +270,6 @@ test('without a manager, a shutdown continues after five seconds', async () => {
   const scene = await ShutdownScene.with({ web: MOVABLE })
   for (const id of scene.cluster.managers.keys()) scene.cutPower(id)
   assert.ok((await scene.announce('w1')) <= ANNOUNCEMENT_LIMIT_MS)
-})
-
-test('during an upgrade from 0.5.0, a shutdown stores nothing new, and is handled as a failure', async () => {
-  const scene = await ShutdownScene.with({ web: MOVABLE })
-  // An open upgrade holds the level.
-  const maintenance = Maintenance.fromPartial({ state: 'trial', upgrade: {} })
-  await scene.write((view) =>
-    view.update('cluster', { ...view.cluster()!, maintenance, featureLevel: SHUTDOWNS_LEVEL - 1 }),
-  )
-  await scene.run(1_000)
-  assert.equal(await scene.announce('w1'), 0)
-  scene.cutPower('w1')
-  await scene.run(10_000)
-  assert.equal(scene.running().length, 3)
-  scene.machine('w1').exitReportMs = 2_000
-  await scene.boot('w1')
-  await scene.cluster.clock.runUntil(() => scene.view.get('node', 'w1')?.status?.state === NodeState.READY, 5_000)
-  assert.equal(scene.view.get('node', 'w1')?.description?.staleTasks, undefined)
 })
 
 const ALL_NODES = [

@@ -11,7 +11,6 @@ import { listGrants, mayKeepRun, toGrantKey, type Misfit } from '../../../shared
 import { nameOf } from '../../../shared/service-spec/lookups.ts'
 import type { Excess } from '../../../shared/api-types/users.ts'
 import { conflict, hasCode } from '../../../shared/base/errors.ts'
-import { REVOCATION_LEVEL } from '../../../shared/base/feature-level.ts'
 import { ownerOf } from '../../../shared/base/stack-labels.ts'
 import { isStoppedTask } from '../../../shared/service-spec/stops.ts'
 import { containerName } from '../../../shared/service-spec/templates.ts'
@@ -52,8 +51,7 @@ export function listOffenders(
   })
   const covered = new Set(services.map(({ service }) => service.id))
   // A stopped replica may keep its container, if `preventRevokedStart` replaces it at its start.
-  const mayWait = (view.cluster()?.featureLevel ?? 0) >= REVOCATION_LEVEL
-  const waits = (task: Task): boolean => mayWait && isStoppedTask(task) && stateOf(task) <= TaskState.READY
+  const waits = (task: Task): boolean => isStoppedTask(task) && stateOf(task) <= TaskState.READY
   const others = tasks.filter((task) => !covered.has(task.serviceId) && !waits(task))
   return [...services.filter(({ service }) => !isStopped(view, service)), ...listTaskOffenders(view, account, others)]
 }

@@ -11,7 +11,6 @@ import { nameOf } from '../../../shared/service-spec/lookups.ts'
 import { listGrants, refusal, validateUserSpec } from '../../../shared/access/index.ts'
 import { STACK_ACCOUNT } from '../../../shared/api-types/users.ts'
 import { failedPrecondition, notImplemented } from '../../../shared/base/errors.ts'
-import { REVOCATION_LEVEL } from '../../../shared/base/feature-level.ts'
 import { newClusterObjectId } from '../../../shared/base/ids.ts'
 import { createRoot } from '../../ca/authority.ts'
 import { requireSafeDnsCommand } from '../../access/dns-command.ts'
@@ -153,7 +152,6 @@ async function grantToStack(parts: ControlParts, request: PutUserRequest): Promi
     const before = findAccount(view, stack)
     if (before.meta !== undefined || version !== 0) requireSpecSeen(before.meta, version)
     const after = { ...before, spec }
-    const level = view.cluster()?.featureLevel ?? 0
     const grants = listGrants(after)
     requireSafeDnsCommand(view.cluster()?.http?.acme?.dnsProvider, grants)
 
@@ -163,7 +161,7 @@ async function grantToStack(parts: ControlParts, request: PutUserRequest): Promi
     if (needsUpdate) requireChangeable(view, stack)
     const stops = isRevocation ? planRevocation(view, after, stopsTasks === true ? userName : undefined) : []
     const undecided = before.undecided === true && listMisfits(view, after).length > 0
-    const hasRevoked = before.hasRevoked === true || (isRevocation && level >= REVOCATION_LEVEL)
+    const hasRevoked = before.hasRevoked === true || isRevocation
     const account = { ...after, undecided: undecided || undefined, hasRevoked: hasRevoked || undefined }
     putStackAccount(view, withoutReviewed(account, reviewed?.values ?? []))
     if (needsUpdate) markOutdatedServices(view, stack)

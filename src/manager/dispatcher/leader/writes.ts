@@ -10,7 +10,6 @@ import {
   type NodeCondition,
   type ProcessStatus,
 } from '../../../../proto/gen/objects.ts'
-import { BOOT_IDS_LEVEL, SHUTDOWNS_LEVEL } from '../../../shared/base/feature-level.ts'
 import { findTaskCause } from '../../../shared/causes/tasks.ts'
 import { compareStatuses, isFinal } from '../../../shared/service-spec/process.ts'
 import { recordLocalOrder } from '../../task-rules/stops.ts'
@@ -141,22 +140,13 @@ export function writeNode(view: WriteView, nodeId: string, write: NodeWrite, now
     status.address === node.status.address &&
     status.restartGraceMs === node.status.restartGraceMs &&
     sameConditions(items, stored)
-  const description = write.description ? toStoredDescription(view, write.description) : node.description
+  const description = write.description ?? node.description
   const { staleManagerAddress, ...informed } = node
   const hasFoundManager = write.state === NodeState.READY && staleManagerAddress !== undefined
   if (sameStatus && sameDescription(description, node.description) && !hasFoundManager) return
   // Both phases of a reboot share one deadline. Otherwise a node could hold up drains by alternating between them.
   const withdrawal = (description?.shutdown ?? description?.staleTasks) && node.withdrawal
   view.update('node', { ...(hasFoundManager ? informed : node), status, description, withdrawal })
-}
-
-function toStoredDescription(view: WriteView, description: NodeDescription): NodeDescription {
-  const level = view.cluster()?.featureLevel ?? 0
-  return {
-    ...description,
-    ...(level < BOOT_IDS_LEVEL && { bootId: undefined }),
-    ...(level < SHUTDOWNS_LEVEL && { shutdown: undefined, staleTasks: undefined }),
-  }
 }
 
 export function sameConditions(a: readonly NodeCondition[], b: readonly NodeCondition[] = []): boolean {

@@ -5,7 +5,6 @@
  * old task stops when the new one is ready.
  */
 import { TaskState, type Task } from '../../../../proto/gen/objects.ts'
-import { SOCKET_COUNTS_LEVEL } from '../../../shared/base/feature-level.ts'
 import { isHeldBack } from '../../../shared/service-spec/databases.ts'
 import { hasProcess } from '../../../shared/service-spec/process.ts'
 import { isStoppedTask } from '../../../shared/service-spec/stops.ts'
@@ -20,8 +19,6 @@ import { findExitDeadlineMs, findReadyDeadlineMs, isInTheWay } from './waits.ts'
 
 /** A node counts the sockets of a task within a second, but an election can delay the request and the response. */
 const SOCKET_COUNT_TIMEOUT_MS = 15_000
-/** A node of an earlier version counts them only for some tasks, and never on request. */
-const EARLIER_NODE_TIMEOUT_MS = 3_000
 
 interface Progress {
   readonly steps: readonly StoreStep[]
@@ -30,8 +27,7 @@ interface Progress {
 
 /** @param outgoing the other tasks of the slot that still work */
 export function decideSuccession(input: SlotInput, kept: Task, outgoing: readonly Task[]): Progress {
-  const canCount = outgoing.some((old) => (input.nodeOf(old)?.description?.featureLevel ?? 0) >= SOCKET_COUNTS_LEVEL)
-  const countDeadlineMs = createdAtMs(kept) + (canCount ? SOCKET_COUNT_TIMEOUT_MS : EARLIER_NODE_TIMEOUT_MS)
+  const countDeadlineMs = createdAtMs(kept) + SOCKET_COUNT_TIMEOUT_MS
   const lacksCount = (old: Task): boolean =>
     old.reportsSockets === true && old.status?.links?.sockets === undefined && isReady(old, input)
   if (input.nowMs < countDeadlineMs && outgoing.some(lacksCount)) return { steps: [], wakeAtMs: countDeadlineMs }

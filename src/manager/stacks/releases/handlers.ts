@@ -28,7 +28,6 @@ import { watchRoutes } from './planning/routes.ts'
 import { recordStarts } from './running/starts.ts'
 import { watch } from './running/recording.ts'
 import { replace } from './running/replacing.ts'
-import { tracksUnverified } from './model/unverified.ts'
 import { addRelease, contentOf, isDrivenByLeader, isInProgress, listReleases, releaseId } from './model/records.ts'
 import { isPreparatory, MAX_CONTENT_BYTES, sizeOf } from './model/records.ts'
 import { MAX_NOTES, Run, RunMemory } from './run.ts'
@@ -166,7 +165,7 @@ async function replaceUnwatched(
   const release = store.view((view) => findOwnRelease(view, selector, call))
   if (!isDrivenByLeader(release)) return
   const isOwn = release.user === selector.user && release.deployerId === callerIdOf(call)
-  if (!isOwn || !store.view(tracksUnverified)) throw refuseSecondCommand(release)
+  if (!isOwn) throw refuseSecondCommand(release)
 
   const isOfRelease = ({ stack, number, user }: ReleaseSelector): boolean =>
     releaseId(stack, number) === release.id && user === release.user

@@ -4,7 +4,6 @@ import type { CreateRunRequest } from '../../../../proto/gen/runs.ts'
 import { findTaskContainment } from '../../../shared/access/index.ts'
 import { nameOf } from '../../../shared/service-spec/lookups.ts'
 import { conflict } from '../../../shared/base/errors.ts'
-import { RUN_USERS_LEVEL } from '../../../shared/base/feature-level.ts'
 import { findServiceDatabase } from '../../../shared/service-spec/databases.ts'
 import { withAnonymousVolumes } from '../../../shared/service-spec/slot-volumes.ts'
 import { containerOf } from '../../facts/service-state.ts'
@@ -39,9 +38,8 @@ export function toCommandTask(view: ReadView, found: TaskModel, request: CreateR
     runtime: { $case: 'container', value: protectDatabase(view, model, container, request) },
   }
   const command = { ...toOneOff(view, model, identity), spec, desiredState: TaskState.READY }
-  const { detachment } = request
+  const { detachment, userName } = request
   const awaitedServices = request.noDeps === true ? [] : (model.awaitedServices ?? [])
-  const userName = (view.cluster()?.featureLevel ?? 0) >= RUN_USERS_LEVEL ? request.userName : undefined
   return {
     ...command,
     ...(detachment && { logDriver: task.logDriver }),

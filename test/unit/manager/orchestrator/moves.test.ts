@@ -10,7 +10,6 @@ import {
   TaskState,
   UpdateOrder,
 } from '../../../../proto/gen/objects.ts'
-import { DECLARED_SPREAD_LEVEL } from '../../../../src/shared/base/feature-level.ts'
 import { PackingCluster, replicas, type PartialSpec } from '../../../sim/packing-cluster.ts'
 import { HOUR_MS, MIB, MINUTE_MS, steady } from '../../../sim/packing-workloads.ts'
 
@@ -174,8 +173,8 @@ test('--rebalance keeps the branches of a placement preference even, and skips a
 })
 
 /** Returns a cluster with two nodes in each of two zones. `web` has one replica on each. */
-async function startInZones(spec: PartialSpec = SERVING, settings = {}): Promise<PackingCluster> {
-  const cluster = await PackingCluster.start(Array<number>(4).fill(1_000 * MIB), settings)
+async function startInZones(spec: PartialSpec = SERVING): Promise<PackingCluster> {
+  const cluster = await PackingCluster.start(Array<number>(4).fill(1_000 * MIB))
   for (const [id, zone] of Object.entries({ n1: 'east', n2: 'east', n3: 'west', n4: 'west' }))
     await setSpec(cluster, id, { annotations: { labels: { zone } } })
   const task = { placement: { preferences: [{ spreadDescriptor: 'node.labels.zone' }] }, ...spec.task }
@@ -244,14 +243,13 @@ test('the successor of a replica without a port or a check must open as many soc
   )
 })
 
-for (const [when, spec, settings] of [
-  ['without preferences', { ...SERVING, task: { placement: {} } }, {}],
-  ['if its successor could not prove that it works', START_FIRST, {}],
-  ['if it would stop first', { ...SERVING, update: { order: UpdateOrder.STOP_FIRST } }, {}],
-  ['until an upgrade is finished', SERVING, { featureLevel: DECLARED_SPREAD_LEVEL - 1 }],
+for (const [when, spec] of [
+  ['without preferences', { ...SERVING, task: { placement: {} } }],
+  ['if its successor could not prove that it works', START_FIRST],
+  ['if it would stop first', { ...SERVING, update: { order: UpdateOrder.STOP_FIRST } }],
 ] as const)
   test(`no replica moves back unasked ${when}`, async () => {
-    const cluster = await startInZones(spec, settings)
+    const cluster = await startInZones(spec)
     await cutOffWest(cluster, 10 * MINUTE_MS)
     assert.deepEqual([countInWest(cluster), cluster.moves], [0, []])
   })

@@ -123,11 +123,11 @@ const cases: readonly Case[] = [
     steps: ['count-sockets', 'new READY'],
   },
   {
-    name: 'a server keeps running for three seconds while its sockets are counted',
+    name: 'a server keeps running for fifteen seconds while its sockets are counted',
     tasks: [task('a', RUNNING, { reportsSockets: true }), successor(READY, 1, { desiredState: READY, ...newer })],
     nodes: DRAINING,
     steps: [],
-    wakeInMs: 2_000,
+    wakeInMs: 14_000,
   },
   {
     name: 'a start-first move waits five minutes for its replacement',

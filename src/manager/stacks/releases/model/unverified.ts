@@ -5,12 +5,9 @@
 import type { ReleaseService, Service } from '../../../../../proto/gen/objects.ts'
 import { nameOf } from '../../../../shared/service-spec/lookups.ts'
 import { failedPrecondition } from '../../../../shared/base/errors.ts'
-import { ISOLATED_FAILURES_LEVEL, UNVERIFIED_SERVICES_LEVEL } from '../../../../shared/base/feature-level.ts'
+import { ISOLATED_FAILURES_LEVEL } from '../../../../shared/base/feature-level.ts'
 import type { ReadView, WriteView } from '../../../store/index.ts'
 import { isFullyStopped } from '../../../task-rules/stops.ts'
-
-export const tracksUnverified = (view: ReadView): boolean =>
-  (view.cluster()?.featureLevel ?? 0) >= UNVERIFIED_SERVICES_LEVEL
 
 export const isolatesFailures = (view: ReadView): boolean =>
   (view.cluster()?.featureLevel ?? 0) >= ISOLATED_FAILURES_LEVEL
@@ -20,7 +17,7 @@ type EarlierState = Pick<ReleaseService, 'wasStopped' | 'wasUnverified'>
 /** Returns the fields of an entry that say why a rollback must not restore the service's present spec. */
 export function readEarlierState(view: ReadView, service: Service | undefined): EarlierState {
   const isDown = service?.stop?.isDown === true
-  const isStopped = service !== undefined && tracksUnverified(view) && isFullyStopped(view, service)
+  const isStopped = service !== undefined && isFullyStopped(view, service)
   return {
     wasStopped: isDown || isStopped || undefined,
     wasUnverified: service?.unverified?.wasInterrupted === false || undefined,
@@ -33,7 +30,7 @@ export const lackedWorkingVersion = (entry: EarlierState): boolean =>
 
 export function markUnverified(view: WriteView, serviceId: string, { wasInterrupted = false } = {}): void {
   const service = view.get('service', serviceId)
-  if (service === undefined || !tracksUnverified(view)) return
+  if (service === undefined) return
   view.update('service', { ...service, unverified: { specVersion: service.specVersion, wasInterrupted } })
 }
 

@@ -20,12 +20,11 @@ import { refusal, withConstraintOf } from '../../../../shared/access/index.ts'
 import { notImplemented } from '../../../../shared/base/errors.ts'
 import { newClusterObjectId } from '../../../../shared/base/ids.ts'
 import type { Random } from '../../../../shared/base/random.ts'
-import { BOOT_IDS_LEVEL } from '../../../../shared/base/feature-level.ts'
 import { actAs, type Actor } from '../../../control/access/as-user.ts'
 import { find } from '../../../control/references.ts'
 import { addService, changeService, loginFor } from '../../../control/services.ts'
 import { validateServiceSpec } from '../../../control/validate/service.ts'
-import { containerOf, withComposeKeys } from '../../../facts/service-state.ts'
+import { containerOf } from '../../../facts/service-state.ts'
 import { removeService, type SpecChange } from '../../../task-rules/service-versions.ts'
 import type { ReadView, WriteView } from '../../../store/index.ts'
 import { isTaskDirty } from '../../../task-rules/dirty.ts'
@@ -95,7 +94,7 @@ export function deployService(
   const actor = actorOf(writer, images)
   const found = findService(view, stack, entry.name)
   const sent = withOwnersLogin(writer, entry.spec, entry.preStartOf)
-  const spec = actor.claimService(withComposeKeys(sent, toStoredKeys(view, sent)), found?.id)
+  const spec = actor.claimService(sent, found?.id)
   validateServiceSpec(spec)
   if (found && becomesJob(found.spec, spec)) removeService(actor.view, found.id)
   const current = found && view.get('service', found.id)
@@ -109,7 +108,7 @@ export function deployService(
     : addService(actor.view, id, spec, causeOf(writer, 'created'), findStackTraits(writer))
   // A user who removes the restart key means the default, whatever the service has been before.
   const dropsPolicy = findChosenCondition(current?.spec) !== undefined && findChosenCondition(spec) === undefined
-  if (current === undefined || dropsPolicy) amend(view, id, (written) => withFileRules(view, written))
+  if (current === undefined || dropsPolicy) amend(view, id, withFileRules)
   if (entry.leavesData === true) amend(view, id, (written) => withPermissionToLeave(written, true))
   // The stored spec may have kept a volume that the file lacks.
   const stored = find(view, 'service', id)
@@ -122,14 +121,6 @@ export function deployService(
     acceptedPorts: entry.acceptedPorts,
   }))
   return { service, warnings }
-}
-
-/** Leaves out the keys that a manager of an earlier version would drop. */
-function toStoredKeys(view: ReadView, { composeKeys }: ServiceSpec): ServiceSpec['composeKeys'] {
-  const level = view.cluster()?.featureLevel ?? 0
-  if (level >= BOOT_IDS_LEVEL || composeKeys?.restartsUnlessStopped === undefined) return composeKeys
-  const others = { ...composeKeys, restartsUnlessStopped: undefined }
-  return Object.values(others).some(Boolean) ? others : undefined
 }
 
 /**
@@ -196,7 +187,7 @@ export function restoreService(writer: Writer, entry: ReleaseService, earlier: S
   if (current === undefined) {
     const id = newClusterObjectId(writer.random)
     addService(view, id, spec, change, findStackTraits(writer))
-    amend(view, id, (added) => withFileRules(view, added))
+    amend(view, id, withFileRules)
     keepFinished(view, id, entry)
     return amend(view, id, ({ jobStatus }) => ({ ...toEarlierTraits(entry), jobStatus: stopped(spec, jobStatus) }))
   }

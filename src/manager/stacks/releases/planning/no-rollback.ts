@@ -5,7 +5,7 @@ import { nameOf } from '../../../../shared/service-spec/lookups.ts'
 import { listServices } from '../../../facts/stack-index.ts'
 import type { ReadView } from '../../../store/index.ts'
 import { isDead } from '../../../task-rules/task-life.ts'
-import { lackedWorkingVersion, readEarlierState, tracksUnverified } from '../model/unverified.ts'
+import { lackedWorkingVersion, readEarlierState } from '../model/unverified.ts'
 import type { Draft } from './draft.ts'
 
 /**
@@ -15,7 +15,7 @@ import type { Draft } from './draft.ts'
 export function skipsRollback(draft: Draft, { services, prune }: DesiredStack): boolean {
   const { view, stack } = draft.writer
   // A rollback with data that fails must restore the code that fits the data.
-  if (!tracksUnverified(view) || draft.restored.length > 0) return false
+  if (draft.restored.length > 0) return false
   const lacksWorkingVersion = (service: Service): boolean => lackedWorkingVersion(readEarlierState(view, service))
   const existing = listServices(view, stack)
   if (existing.every(lacksWorkingVersion)) return true

@@ -3,7 +3,6 @@ import type { ReleaseService, Service } from '../../../../../proto/gen/objects.t
 import { isInCrashLoop } from '../../../../shared/problems/index.ts'
 import { toRepeatConsent } from '../../../../shared/releases/repeats.ts'
 import { hasEndedReplicas, hasFinished, listEndedServers, needsConsentToRepeat } from '../../../task-rules/ended.ts'
-import { hasExitsLevel } from '../../../task-rules/exit-marks.ts'
 import { hasCrashed } from '../../../task-rules/task-life.ts'
 import { hasDisplacedSeeds } from '../model/commands.ts'
 import { observe } from '../model/observe.ts'
@@ -58,7 +57,7 @@ function isCrashing({ writer: { view, nowMs } }: Draft, service: Service): boole
 }
 
 function mayStartEnded({ writer: { view }, userStart }: Draft, name: string, service: Service): boolean {
-  if (userStart === undefined || !hasExitsLevel(view) || !hasEndedReplicas(view, service)) return false
+  if (userStart === undefined || !hasEndedReplicas(view, service)) return false
   return !needsConsentToRepeat(view, service) || userStart.confirmed.includes(toRepeatConsent(name))
 }
 
@@ -67,8 +66,7 @@ export function reportUnrepeated(draft: Draft, { name, startsEnded }: ReleaseSer
   const { view, stack } = draft.writer
   if (draft.userStart === undefined || startsEnded === true || !needsConsentToRepeat(view, current)) return
   draft.report({ kind: 'unrepeated', stack, service: name })
-  // Below this level, the consent could not be stored.
-  if (hasExitsLevel(view)) draft.unrepeated.push(name)
+  draft.unrepeated.push(name)
 }
 
 /** Asks before stopped services start. Somebody may be restoring their files. */

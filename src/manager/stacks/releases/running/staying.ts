@@ -11,7 +11,7 @@ import { withoutClaimsOf } from '../model/claims.ts'
 import { hasChanged, isPreparatory, isSameVersion, isWrite } from '../model/records.ts'
 import { runsOnce, sharesData } from '../model/specs.ts'
 import { isDatabase, listMainMounts } from '../model/stack-data.ts'
-import { lackedWorkingVersion, markUnverified, tracksUnverified } from '../model/unverified.ts'
+import { lackedWorkingVersion, markUnverified } from '../model/unverified.ts'
 import { amend, reduceService, stopJob } from '../model/writes.ts'
 import type { Run } from '../run.ts'
 
@@ -115,7 +115,7 @@ export function settleOne(run: Run): boolean {
 export function holdOneBack(run: Run): boolean {
   const { view, release } = run
   // A rollback with data that fails leaves code and data that match.
-  if (!tracksUnverified(view) || !release.steps.some(hasChanged) || release.restored.length > 0) return false
+  if (!release.steps.some(hasChanged) || release.restored.length > 0) return false
   for (const entry of run.content.services) {
     const service = run.serviceOf(entry.name)
     if (service?.stop === undefined || service.stop.missedRelease === release.number) continue

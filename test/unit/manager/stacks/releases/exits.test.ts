@@ -2,14 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ControlService } from '../../../../../proto/gen/control.ts'
-import {
-  FailureAction,
-  Maintenance,
-  Node,
-  NodeAvailability,
-  TaskState,
-  type Service,
-} from '../../../../../proto/gen/objects.ts'
+import { FailureAction, Node, NodeAvailability, TaskState, type Service } from '../../../../../proto/gen/objects.ts'
 import { GitCommit } from '../../../../../proto/gen/releases.ts'
 import { StackActionRequest, type StackActionReply } from '../../../../../proto/gen/stops.ts'
 import { withContainer } from '../../../../../src/manager/stacks/releases/model/specs.ts'
@@ -345,19 +338,4 @@ test('a setup of version 0.5.0 that has lost its tasks stays ended until a user 
   assert.deepEqual(await listRuns(scene), ['app:1'])
   await act(scene, 'start', { services: ['setup'] })
   assert.deepEqual(await listRuns(scene), ['app:1', 'app:1'])
-})
-
-test('while an upgrade can be undone, finished services are stored as version 0.5.0 reads them', async () => {
-  const scene = await ReleaseScene.start()
-  const maintenance = Maintenance.fromPartial({ upgrade: {}, state: 'trial' })
-  await scene.write((view) => view.update('cluster', { ...view.cluster()!, featureLevel: 11, maintenance }))
-  const readMarks = () => {
-    const { followsFile, staysFinished, setup } = scene.service('shop_setup')!
-    return [followsFile, staysFinished, setup?.mayFinish, setup?.isDone]
-  }
-  for (const image of ['app:1', 'app:2', 'app:2']) await scene.deploy(stack(image))
-  assert.deepEqual(readMarks(), [undefined, undefined, true, false])
-  await scene.deploy(toRollback(1))
-  assert.deepEqual(readMarks(), [undefined, undefined, undefined, true])
-  assert.deepEqual(await listRuns(scene), ['app:1', 'app:2'])
 })
