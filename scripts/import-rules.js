@@ -1,10 +1,148 @@
 /**
- * Which directory of src may import which, and the rule of ESLint that checks it. ARCHITECTURE.md explains the order.
+ * Which directory of src is core or feature, which may import which, and the rule of ESLint that checks it.
+ * ARCHITECTURE.md explains the order.
  */
 import { existsSync, readdirSync } from 'node:fs'
 import { dirname, join, relative } from 'node:path'
 
 const SRC = join(import.meta.dirname, '../src')
+
+// Each file of src belongs to the core, to a feature, or to the code that composes them. The longest path decides.
+
+/** What a cluster needs to run services and containers. */
+export const CORE = [
+  'shared/api-types',
+  'shared/base',
+  'shared/causes',
+  'shared/disk',
+  'shared/dockerfile',
+  'shared/ipam',
+  'shared/memory',
+  'shared/networks',
+  'shared/peer',
+  'shared/service-spec',
+  'shared/syntax',
+  'shared/tar',
+  'shared/volumes',
+  'manager/allocator',
+  'manager/ca',
+  'manager/constraint',
+  'manager/control',
+  'manager/dispatcher',
+  'manager/estimates',
+  'manager/facts',
+  'manager/identity',
+  'manager/logs',
+  'manager/loop',
+  'manager/membership',
+  'manager/orchestrator',
+  'manager/placement',
+  'manager/raft',
+  'manager/rpc',
+  'manager/scheduler',
+  'manager/store',
+  'manager/task-rules',
+  'manager/volumes',
+  'runtime',
+  'overlay',
+  'engine',
+  'worker',
+  'api',
+]
+
+/** Each feature has a row of the same name in ARCHITECTURE.md. Features may import the core, and each other. */
+export const FEATURES = {
+  'Stacks and releases': [
+    'shared/compose',
+    'shared/releases',
+    'shared/risks',
+    'manager/stacks',
+    'manager/control/variables.ts',
+    'stacks',
+    'api/routes/stacks',
+    'api/convert/release-builds.ts',
+    'api/convert/releases.ts',
+  ],
+  'HTTP routes': [
+    'shared/http-routes',
+    'manager/http-routes',
+    'manager/acme',
+    'manager/control/http',
+    'manager/dispatcher/assignments/http-channel.ts',
+    'ingress',
+    'worker/features/http-routes.ts',
+    'api/routes/http',
+  ],
+  'Users and containment': ['shared/access', 'manager/access', 'manager/control/access', 'api/routes/access'],
+  'Replicated volumes': ['shared/replication', 'manager/replication', 'data/replication'],
+  'Backups and restore points': ['manager/backup', 'data/backup', 'data/points', 'data/history', 'api/routes/backups'],
+  'Database upgrades': ['data/databases'],
+  Automation: ['manager/automation'],
+  Monitoring: ['shared/problems', 'manager/history', 'manager/control/status', 'monitoring', 'api/routes/monitoring'],
+  'Upgrades and reboots': [
+    'manager/machines',
+    'manager/forecast',
+    'manager/control/forecast.ts',
+    'machines',
+    'api/routes/maintenance.ts',
+  ],
+  Builds: ['engine/build', 'api/routes/build.ts', 'api/convert/build.ts'],
+  Plugins: ['engine/plugins', 'api/routes/plugins.ts'],
+  Dashboard: ['api/dashboard'],
+}
+
+/** The programs, and the files that put the parts together. They may import any feature. */
+const COMPOSITION = [
+  'cli',
+  'daemon',
+  'manager/index.ts',
+  'manager/manager.ts',
+  'manager/leadership.ts',
+  'manager/control/index.ts',
+  'worker/index.ts',
+]
+
+/**
+ * The modules of features that files of the core still import. This list may only shrink. Instead of adding to it, let
+ * the feature write what it decides into the store, or move a general function into the core.
+ */
+export const FEATURE_IMPORTS = {
+  'api/routes/cluster-logs.ts': ['monitoring/history/logs/index.ts'],
+  'api/routes/image-pinning.ts': ['shared/releases/built-images.ts'],
+  'api/routes/swarm.ts': ['data/backup/contract.ts'],
+  'manager/allocator/follow.ts': ['manager/http-routes/http-services.ts'],
+  'manager/allocator/loop.ts': ['manager/http-routes/http-services.ts'],
+  'manager/allocator/services.ts': ['manager/http-routes/http-services.ts'],
+  'manager/control/dependencies.ts': ['shared/releases/reservations.ts'],
+  'manager/control/payloads.ts': ['manager/acme/index.ts'],
+  'manager/control/ports.ts': ['manager/http-routes/http-services.ts'],
+  'manager/control/services.ts': [
+    'manager/automation/index.ts',
+    'manager/backup/index.ts',
+    'manager/control/http/http.ts',
+  ],
+  'manager/control/streams.ts': ['manager/history/index.ts'],
+  'manager/control/validate/replicated-mounts.ts': ['shared/replication/index.ts'],
+  'manager/control/versions.ts': ['manager/history/index.ts'],
+  'manager/control/volumes.ts': ['manager/backup/index.ts'],
+  'manager/dispatcher/assignments/board.ts': ['manager/dispatcher/assignments/http-channel.ts'],
+  'manager/membership/role-manager.ts': ['manager/access/grant-reviews.ts', 'manager/access/stack-accounts.ts'],
+  'manager/orchestrator/containment.ts': ['manager/access/containment-change.ts'],
+  'manager/orchestrator/drain.ts': ['shared/http-routes/running-requests.ts'],
+  'manager/orchestrator/move-loop.ts': ['shared/access/index.ts'],
+  'manager/orchestrator/ready-ports.ts': ['shared/http-routes/index.ts'],
+  'manager/orchestrator/service-loop.ts': ['shared/access/index.ts'],
+  'manager/task-rules/grants.ts': ['shared/access/index.ts'],
+  'manager/task-rules/route-needs.ts': ['manager/http-routes/http-services.ts'],
+  'manager/task-rules/servers.ts': ['shared/http-routes/index.ts'],
+  'manager/task-rules/start-first.ts': ['shared/http-routes/index.ts'],
+  'manager/task-rules/supervision.ts': ['shared/http-routes/index.ts'],
+  'manager/volumes/database-calls.ts': ['shared/access/index.ts'],
+  'manager/volumes/failovers.ts': ['shared/replication/index.ts'],
+  'manager/volumes/operations.ts': ['shared/replication/index.ts'],
+  'runtime/image/spare-images.ts': ['shared/releases/built-images.ts'],
+  'worker/network/cluster-state.ts': ['ingress/contract.ts'],
+}
 
 /**
  * For each directory, what its children may import of each other. An import is checked in the innermost directory that
@@ -222,6 +360,17 @@ const IN_CLIENT = {
   'machines/preflight': ['shared/base'],
 }
 
+const isIn = (path, directory) => directory === '' || path === directory || path.startsWith(`${directory}/`)
+
+const MARKS = [
+  ...CORE.map((path) => ({ path, part: 'core' })),
+  ...COMPOSITION.map((path) => ({ path, part: 'composition' })),
+  ...Object.entries(FEATURES).flatMap(([part, paths]) => paths.map((path) => ({ path, part }))),
+].sort((a, b) => b.path.length - a.path.length)
+
+/** Returns `core`, `composition` or the name of a feature for a path below src. Returns undefined if it has no mark. */
+export const findPart = (file) => MARKS.find(({ path }) => isIn(file, path))?.part
+
 // Without a row, a new directory could import anything.
 for (const parent of Object.keys(SIBLINGS).filter((directory) => directory !== 'overlay')) {
   for (const entry of readdirSync(join(SRC, parent), { withFileTypes: true })) {
@@ -229,12 +378,13 @@ for (const parent of Object.keys(SIBLINGS).filter((directory) => directory !== '
       throw new Error(`${join('src', parent, entry.name)} needs a row in scripts/import-rules.js`)
   }
 }
-for (const directory of [...ON_TOP, ...Object.keys(IN_CLIENT)]) {
-  if (!existsSync(join(SRC, directory)))
-    throw new Error(`scripts/import-rules.js names src/${directory}, which is gone`)
+for (const path of [
+  ...ON_TOP,
+  ...Object.keys({ ...IN_CLIENT, ...FEATURE_IMPORTS }),
+  ...MARKS.map(({ path }) => path),
+]) {
+  if (!existsSync(join(SRC, path))) throw new Error(`scripts/import-rules.js names src/${path}, which is gone`)
 }
-
-const isIn = (path, directory) => directory === '' || path === directory || path.startsWith(`${directory}/`)
 
 function findCommonDirectory(from, to) {
   const names = from.split('/')
@@ -267,16 +417,39 @@ function checkClient(from, to) {
   return [`The client loads src/${directory}, so it may import only: ${IN_CLIENT[directory].join(', ')}.`]
 }
 
+function checkCore(from, to) {
+  const feature = findPart(to)
+  if (findPart(from) !== 'core' || !(feature in FEATURES) || FEATURE_IMPORTS[from]?.includes(to)) return []
+  return [`The core may not import the feature "${feature}". See "Imports" in ARCHITECTURE.md.`]
+}
+
+/** Checks what only the whole file can show. `imported` has the paths of the modules that it imports. */
+function checkFile(file, imported) {
+  if (findPart(file) === undefined) return ['Add the directory to CORE or FEATURES in scripts/import-rules.js.']
+  const unused = (FEATURE_IMPORTS[file] ?? []).filter((module) => !imported.has(module))
+  return unused.map(
+    (module) => `${module} is no longer imported. Remove it from FEATURE_IMPORTS in scripts/import-rules.js.`,
+  )
+}
+
+const IMPORT_CHECKS = [checkSiblings, checkOnTop, checkClient, checkCore]
+
 export const importDirection = {
   create(context) {
     const from = relative(SRC, context.filename)
-    const check = ({ source }) => {
+    const imported = new Set()
+    const checkImport = ({ source }) => {
       if (!source?.value?.startsWith('.')) return
       const to = join(dirname(from), source.value)
       if (to.startsWith('../')) return
-      for (const message of [...checkSiblings(from, to), ...checkOnTop(from, to), ...checkClient(from, to)])
-        context.report({ node: source, message })
+      imported.add(to)
+      for (const message of IMPORT_CHECKS.flatMap((check) => check(from, to))) context.report({ node: source, message })
     }
-    return { 'ImportDeclaration, ImportExpression, ExportNamedDeclaration, ExportAllDeclaration': check }
+    return {
+      'ImportDeclaration, ImportExpression, ExportNamedDeclaration, ExportAllDeclaration, TSImportType': checkImport,
+      'Program:exit'(node) {
+        for (const message of checkFile(from, imported)) context.report({ node, message })
+      },
+    }
   },
 }

@@ -54,16 +54,38 @@ for (const [directories, module] of FORBIDDEN) {
 
 for (const [directory, module] of [
   ['manager/allocator', 'shared/ipam/index.ts'],
-  ['manager/dispatcher', 'shared/http-routes/index.ts'],
+  ['manager/acme', 'shared/http-routes/index.ts'],
   ['manager/orchestrator', 'manager/placement/index.ts'],
-  ['manager/control', 'manager/backup/index.ts'],
-  ['manager/control/validate', 'shared/replication/index.ts'],
+  ['manager/control/status', 'manager/backup/index.ts'],
+  ['manager/replication', 'shared/replication/index.ts'],
   ['cli', 'shared/compose/load.ts'],
 ] as const) {
   test(`ESLint allows an import of ${module} in src/${directory}`, async () => {
     assert.equal(await isReported(directory, module), false)
   })
 }
+
+async function listMessages(file: string, text: string): Promise<string> {
+  const [result] = await eslint.lintText(text, { filePath: join(ROOT, 'src', file) })
+  return result?.messages.map(({ message }) => message).join('\n') ?? ''
+}
+
+test('ESLint reports a new import of a feature by the core, also in a file that has an exception', async () => {
+  const text = "import '../../shared/access/index.ts'\n"
+  const refusal = /core may not import the feature "Users and containment"/
+  assert.match(await listMessages('manager/scheduler/new.ts', text), refusal)
+  assert.match(await listMessages('manager/task-rules/servers.ts', text), refusal)
+  assert.equal(await listMessages('manager/task-rules/grants.ts', text), '')
+})
+
+test('ESLint reports an exception that is no longer needed', async () => {
+  assert.match(await listMessages('manager/task-rules/grants.ts', 'export {}\n'), /Remove it from FEATURE_IMPORTS/)
+})
+
+test('ESLint reports a file that belongs neither to the core nor to a feature', async () => {
+  for (const file of ['manager/loose.ts', 'shared/new/index.ts'])
+    assert.match(await listMessages(file, 'export {}\n'), /Add the directory to CORE or FEATURES/, file)
+})
 
 test('ESLint allows spawn in src, but no other way to run a program', async () => {
   const rulesFor = async (name: string) => {

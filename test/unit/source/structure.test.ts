@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { test } from 'node:test'
+import { CORE, FEATURE_IMPORTS, FEATURES, findPart } from '../../../scripts/import-rules.js'
 
 const SRC = join(import.meta.dirname, '../../../src')
 
@@ -57,13 +58,53 @@ test('the top directories of src import in one direction', () => {
   }
 })
 
-test('ARCHITECTURE.md lists every directory of src and of the manager, and names none that is gone', () => {
-  const page = readFileSync(join(SRC, '../ARCHITECTURE.md'), 'utf8')
-  const listed = [...page.matchAll(/^ {4}src\/(\S+)\/ /gm)].map(([, directory]) => directory)
-  const directories = new Set(
-    sources.flatMap(({ name }) => /^((shared|manager|data|stacks|monitoring)\/)*[^/]+(?=\/)/.exec(name)?.[0] ?? []),
-  )
-  const unlisted = [...directories].filter((directory) => !listed.includes(directory))
-  const gone = (page.match(/\bsrc\/[\w/-]*\w(\.ts)?/g) ?? []).filter((path) => !existsSync(join(SRC, '..', path)))
-  assert.deepEqual({ unlisted, gone }, { unlisted: [], gone: [] })
+const PAGE = readFileSync(join(SRC, '../ARCHITECTURE.md'), 'utf8')
+
+/** Returns the paths that a text names in backticks, relative to src. */
+const listPaths = (text: string): readonly string[] =>
+  [...text.matchAll(/`(?:src\/)?([a-z][\w/-]*(?:\.ts)?)`/g)].map(([, path = '']) => path)
+
+/** Returns the paths in the cells of a feature's row in ARCHITECTURE.md. */
+function readRow(feature: string): { directories: readonly string[]; entries: readonly string[] } {
+  const row = PAGE.split('\n').find((line) => line.startsWith(`| ${feature} |`))
+  assert.ok(row, `ARCHITECTURE.md has no row for ${feature}`)
+  const [, , , directories = '', entries = ''] = row.split('|')
+  return { directories: listPaths(directories), entries: listPaths(entries) }
+}
+
+const isDirectory = (path: string): boolean => !path.endsWith('.ts')
+
+test('ARCHITECTURE.md names each directory of the core, and those of each feature in its row', () => {
+  const named = listPaths(PAGE)
+  const unnamed = CORE.filter((directory) => !named.includes(directory))
+  assert.deepEqual(unnamed, [])
+  for (const [feature, paths] of Object.entries(FEATURES))
+    assert.deepEqual(readRow(feature).directories.toSorted(), paths.filter(isDirectory).toSorted(), feature)
+})
+
+test('ARCHITECTURE.md names each place where the core imports a feature, and no other', () => {
+  for (const feature of Object.keys(FEATURES)) {
+    const importers = Object.entries(FEATURE_IMPORTS)
+      .filter(([, modules]) => modules.some((module) => findPart(module) === feature))
+      .map(([file]) => file)
+    // The row of a feature without imports may name an interface that it implements.
+    const entries = importers.length === 0 ? [] : readRow(feature).entries
+    const unnamed = importers.filter((file) => !entries.some((entry) => file.startsWith(entry)))
+    const outdated = entries.filter((entry) => !importers.some((file) => file.startsWith(entry)))
+    assert.deepEqual({ unnamed, outdated }, { unnamed: [], outdated: [] }, feature)
+  }
+})
+
+test('ARCHITECTURE.md names no path that is gone', () => {
+  const paths = listPaths(PAGE).filter((path) => TOP_DIRECTORIES.some((top) => path.startsWith(`${top}/`)))
+  assert.ok(paths.length > 100)
+  const gone = paths.filter((path) => !existsSync(join(SRC, path)))
+  assert.deepEqual(gone, [])
+})
+
+test('each directory of the core and of a feature describes itself in its index.ts', () => {
+  const described = sources.filter(({ text }) => text.startsWith('/**')).map(({ name }) => name)
+  const directories = [...CORE, ...Object.values(FEATURES).flat()].filter(isDirectory)
+  const undescribed = directories.filter((directory) => !described.includes(join(directory, 'index.ts')))
+  assert.deepEqual(undescribed, [])
 })

@@ -4,7 +4,7 @@ import { NodeAddresses } from '../../../../proto/gen/dispatcher.ts'
 import { PortConfig, PublishMode, TaskState, type Node, type Task } from '../../../../proto/gen/objects.ts'
 import { listAddressesOf } from '../../facts/node-addresses.ts'
 import type { Change, ReadView } from '../../store/contract.ts'
-import type { KeyedChange } from './http-channel.ts'
+import type { KeyedChange } from './items.ts'
 
 export class AddressChannel {
   readonly #known = new Map<string, NodeAddresses>()

@@ -20,7 +20,7 @@ import type { FaultObject } from '../../../shared/base/faults.ts'
 import type { Change, Commit, ReadView, Store } from '../../store/contract.ts'
 import { concernedNodes, toFaultObject, volumeKeys } from '../../store/index.ts'
 import { AddressChannel } from './address-channel.ts'
-import { HttpChannel, type KeyedChange } from './http-channel.ts'
+import { HttpChannel } from './http-channel.ts'
 import {
   SUBNETS_KEY,
   overlaySubnetsOf,
@@ -33,6 +33,7 @@ import {
   isAssigned,
   taskKey,
   upsert,
+  type KeyedChange,
 } from './items.ts'
 import { NetworkChannel } from './network-channel.ts'
 import { NodeFeed, type FeedContext } from './node-feed.ts'

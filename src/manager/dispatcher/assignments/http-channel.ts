@@ -19,10 +19,10 @@ import { findStage } from '../../facts/release-stages.ts'
 import { listServices } from '../../facts/stack-index.ts'
 import type { Change, ObjectKind, ReadView } from '../../store/contract.ts'
 import { Handovers } from './handovers.ts'
+import type { KeyedChange } from './items.ts'
 import type { Attempt } from './omissions.ts'
 
 type Item = NonNullable<AssignmentChange['item']>
-export type KeyedChange = readonly [key: string, change: AssignmentChange]
 type Entry = readonly [key: string, item: Item]
 type Needs = ReturnType<Handovers['refresh']>
 

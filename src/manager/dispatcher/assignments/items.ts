@@ -29,8 +29,7 @@ import {
   type PortConfig,
   type Service,
 } from '../../../../proto/gen/objects.ts'
-import { stackOf } from '../../../shared/base/stack-labels.ts'
-import { CONFINED_LABEL } from '../../../shared/http-routes/index.ts'
+import { CONFINED_LABEL, stackOf } from '../../../shared/base/stack-labels.ts'
 import { Prefix } from '../../../shared/ipam/index.ts'
 import { containerName } from '../../../shared/service-spec/templates.ts'
 import { hostnamesOf } from '../../facts/hostnames.ts'
@@ -350,6 +349,9 @@ export function overlaySubnetsOf({ nodeLocal, ipam }: Network): readonly string[
 
 export const toSubnetsItem = (subnets: readonly string[]): AssignmentChange =>
   upsert({ $case: 'overlaySubnets', value: { subnets } })
+
+/** A change with the key of its item. A later change of the same key replaces it. */
+export type KeyedChange = readonly [key: string, change: AssignmentChange]
 
 export const SUBNETS_KEY = 'subnets'
 export const taskKey = (id: string): string => `t:${id}`

@@ -1,0 +1,2 @@
+/** The routes for backups, and for the history of a volume. */
+export {}

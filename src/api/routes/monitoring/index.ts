@@ -1,0 +1,2 @@
+/** The routes for the cluster's status, alerts, history, archived logs and metrics. */
+export {}
