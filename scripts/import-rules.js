@@ -265,7 +265,7 @@ const SIBLINGS = {
     scheduler: ['store', 'facts', 'loop', 'constraint', 'identity', 'placement', 'task-rules', 'volumes'],
     estimates: ['store', 'facts', 'loop', 'placement', 'task-rules'],
     automation: ['store', 'facts', 'loop', 'http-routes', 'rpc', 'task-rules'],
-    allocator: ['store', 'facts', 'loop', 'http-routes', 'identity', 'task-rules'],
+    allocator: ['store', 'facts', 'loop', 'http-routes', 'identity', 'rpc', 'task-rules'],
     acme: ['store', 'facts', 'loop', 'access', 'http-routes'],
     history: ['store', 'facts', 'loop', 'rpc'],
     dispatcher: ['store', 'facts', 'loop', 'http-routes', 'rpc', 'acme', 'identity', 'task-rules', 'placement'],
@@ -301,7 +301,7 @@ const SIBLINGS = {
       'volumes',
     ],
     'stacks/images': ['store', 'facts', 'task-rules', 'placement', 'rpc'],
-    'stacks/git': ['store', 'facts', 'loop', 'access', 'http-routes', 'control', 'rpc'],
+    'stacks/git': ['store', 'facts', 'loop', 'access', 'http-routes', 'control', 'rpc', 'task-rules'],
     stacks: [
       'store',
       'facts',
