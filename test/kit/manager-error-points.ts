@@ -33,6 +33,12 @@ export const MANAGER_ERROR_POINTS = {
   ),
   'draining a task': at('orchestrator/drain.ts', 'decideDrain', 'input.task.serviceId', 'drain loop'),
   'reaping a task': at('orchestrator/reaper.ts', 'decideTask', 'task.serviceId', 'task-reaper loop'),
+  "the reaper's listener": at(
+    'orchestrator/reaper.ts',
+    'mayBeRemovable',
+    'task.serviceId',
+    'listener of the task-reaper loop',
+  ),
   "the scheduler's listener": at('scheduler/loop.ts', '#setTask', 'task.serviceId', 'listener of the scheduler loop'),
   'choosing a node': at('scheduler/core.ts', '#assign', 'placement.requirement.serviceId', 'scheduler loop'),
   // The task has left its group by then.

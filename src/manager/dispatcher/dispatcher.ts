@@ -57,6 +57,7 @@ import {
 import { FlushPacer } from './pacing.ts'
 import { RelayLink } from './relay-link.ts'
 import { RelayOutbox } from './relay-outbox.ts'
+import { toBareEnd } from '../task-rules/last-resort.ts'
 import { acceptedUpdates, descriptionRefusal } from './reports.ts'
 import { SessionLogHub } from './session-logs.ts'
 import { AgentSession } from './session.ts'
@@ -466,7 +467,10 @@ class ManagerDispatcher implements Dispatcher {
     for (const update of updates) {
       const accept = (): void =>
         void accepted.push(...store.view((view) => acceptedUpdates(view, session.nodeId, [update])))
-      if (!this.#reportChecks.attempt({ type: 'task', id: update.taskId }, accept)) taskIds.push(update.taskId)
+      if (this.#reportChecks.attempt({ type: 'task', id: update.taskId }, accept)) continue
+      const end = store.view((view) => toBareEnd(view, session.nodeId, update))
+      if (end === undefined) taskIds.push(update.taskId)
+      else accepted.push(end)
     }
     if (taskIds.length > 0) session.send({ $case: 'unwritten', value: { taskIds } })
     this.#outbox.statuses(session, { sequence, updates: accepted })

@@ -26,6 +26,8 @@ export interface KeyedLoopPlan {
   /** Calls `mark` with the keys that a change concerns. `view` shows the state after the commit. */
   follow(change: Change, view: ReadView, mark: (key: string) => void): void
   decide(view: ReadView, key: string, nowMs: number): KeyedDecision
+  /** Runs in a transaction of its own, each time that the decision on the key has failed because of a fault. */
+  lastResort?(view: WriteView, key: string): void
   /** Subscribes to events outside the store that mark keys. Returns a function that unsubscribes. */
   also?(mark: (key: string) => void): () => void
 }
@@ -50,9 +52,19 @@ class KeyedLoop extends RoundLoop {
   protected follow(): readonly Cleanup[] {
     const mark = (key: string): void => this.#mark(key)
     this.#plan.reset?.()
-    this.onChange((change, view) => this.#plan.follow(change, view, mark)).replay(this.#plan.keyType)
+    this.onChange((change, view) => this.#take(change, view, mark)).replay(this.#plan.keyType)
     const unsubscribe = this.#plan.also?.(mark)
     return [() => unsubscribe?.(), () => this.#timers.clear(), () => this.#dirty.clear()]
+  }
+
+  #take(change: Change, view: ReadView, mark: (key: string) => void): void {
+    try {
+      this.#plan.follow(change, view, mark)
+    } catch (error) {
+      // A needless decision does no harm. A missing one could keep a removed object in the store.
+      if (change.kind === this.#plan.keyType) mark(change.object.id)
+      throw error
+    }
   }
 
   protected override retry({ id }: FaultObject): void {
@@ -73,8 +85,9 @@ class KeyedLoop extends RoundLoop {
   async #reconcile(key: string, signal: AbortSignal): Promise<void> {
     const object = { type: this.#plan.keyType, id: key }
     try {
-      if (await this.updateObject(object, (view, isFull) => this.#decide(view, key, isFull), signal))
-        this.bulkhead.forget(key)
+      const isDone = await this.updateObject(object, (view, isFull) => this.#decide(view, key, isFull), signal)
+      if (isDone) this.bulkhead.forget(key)
+      else await this.updateObject(object, (view) => this.#plan.lastResort?.(view, key), signal)
     } catch (error) {
       this.#dirty.add(key)
       throw error

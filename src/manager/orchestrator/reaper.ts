@@ -6,6 +6,7 @@ import { DEFAULT_HISTORY_LIMIT } from '../../shared/base/cluster-defaults.ts'
 import { NodeState, TaskState, type Node, type Service, type Task } from '../../../proto/gen/objects.ts'
 import type { Change, LeaderLoop, ReadView } from '../store/index.ts'
 import { countKeptTasks, historyLimit } from '../task-rules/history-limit.ts'
+import { advanceRemoval } from '../task-rules/last-resort.ts'
 import { findRevivable } from '../task-rules/revival.ts'
 import { createKeyedLoop, type KeyedDecision } from './keyed-loop.ts'
 import type { LoopComponents } from './service-loop.ts'
@@ -96,6 +97,7 @@ export function createTaskReaper(components: LoopComponents): LeaderLoop {
       const removals = decideHistory(slot, countKeptTasks(view, service), ({ nodeId }) => view.get('node', nodeId))
       return { steps: [...decideRetirements(slot), ...removals] }
     },
+    lastResort: advanceRemoval,
   })
 }
 

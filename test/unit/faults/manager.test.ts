@@ -5,8 +5,8 @@ import { ControlService } from '../../../proto/gen/control.ts'
 import type { AgentFrame } from '../../../proto/gen/dispatcher.ts'
 import { NetworkSpec, TaskState } from '../../../proto/gen/objects.ts'
 import { expectFaults } from '../../kit/expected-faults.ts'
-import { MANAGER_ERROR_POINTS, type ManagerErrorPoint } from '../../kit/manager-error-points.ts'
-import { FaultScene, inject, RECOVERY_MS } from './scene.ts'
+import { MANAGER_ERROR_POINTS, SPECIAL_ERROR_POINTS, type ManagerErrorPoint } from '../../kit/manager-error-points.ts'
+import { FaultScene, inject, RECOVERY_MS, VICTIM } from './scene.ts'
 
 const { toPlainSpec } = await import('../../sim/release-scene.ts')
 
@@ -15,8 +15,6 @@ const POINTS = Object.entries(MANAGER_ERROR_POINTS) as [PointName, ManagerErrorP
 
 /** These parts work only on tasks that end. */
 const AT_THE_END: readonly PointName[] = ['draining a task', 'reaping a task']
-/** A task cannot leave the store while these parts fail for it. Except for the first, its container still stops. */
-const NEEDED_FOR_REMOVAL: readonly PointName[] = ['reaping a task', 'checking a status', 'writing a status']
 
 /** Returns what the nodes have of the stack `victim`, as one line for each node and item. */
 function listVictimItems(scene: FaultScene): readonly string[] {
@@ -73,23 +71,67 @@ for (const [name, point] of POINTS) {
   })
 }
 
-for (const [name] of POINTS.filter(([each, { of }]) => of === 'service' && each !== 'reaping a task')) {
-  test(`a service can be removed during an error in ${name}`, async () => {
+const STOPPING_POINTS = [
+  'authorising a start',
+  'binding a task to its data',
+  'looking for an earlier database',
+  'applying a task on its node',
+  'recording addresses',
+] as const
+
+for (const [name, { of }] of [
+  ...POINTS,
+  ...STOPPING_POINTS.map((each) => [each, SPECIAL_ERROR_POINTS[each]] as const),
+]) {
+  test(`during an error in ${name}, its object can be removed and then created again`, async () => {
+    using _ = expectFaults()
+    const scene = await FaultScene.open()
+    const serviceIds = ['victim_web', 'victim_db'].map((service) => scene.service(service)?.id ?? '')
+    using _error = inject(name, scene.idOf(of))
+    await scene.scale('victim_web', 3)
+    await scene.run(5_000)
+    await scene.restartManagers()
+
+    await scene.remove('victim_web', 'victim_db')
+    await scene.run(RECOVERY_MS)
+    assert.deepEqual([...scene.running('victim_web'), ...scene.running('victim_db')], [])
+    assert.deepEqual(
+      serviceIds.flatMap((serviceId) => [...scene.view.tasks({ serviceId })]),
+      [],
+    )
+    await scene.ask(ControlService.removeNetwork, { reference: 'victim_default', force: false })
+    await scene.ask(ControlService.removeVolume, { reference: 'victim_data', force: false })
+    await scene.run(RECOVERY_MS)
+    assert.deepEqual(scene.view.byName('volume', 'victim_data'), [])
+    // A listener also fails for the removal itself. That is listed for some minutes, without an object.
+    assert.deepEqual(
+      (await scene.listBugs()).filter((text) => !text.startsWith('A bug in Essaim affects the listener')),
+      [],
+    )
+
+    assert.equal((await scene.deploy(VICTIM)).State, 'complete')
+    assert.equal(scene.countReady('victim_web'), 2)
+    assert.equal(scene.service('victim_web')?.endpoint?.ports[0]?.publishedPort, 81)
+    assert.deepEqual(scene.checkers.violations, [])
+  })
+}
+
+for (const name of ['reaping a task', 'checking a status', 'writing a status'] as const) {
+  test(`during an error in ${name}, a removed task keeps its addresses until its node reports its end`, async () => {
     using _ = expectFaults()
     const scene = await FaultScene.open()
     const serviceId = scene.idOf('service')
+    const { worker, taskId } = scene.running('victim_web')[0] ?? assert.fail()
     using _error = inject(name, serviceId)
-    await scene.scale('victim_web', 3)
-    await scene.run(5_000)
+    const { cut, managers } = scene.cluster
+    for (const id of managers.keys()) cut.add(`${worker.nodeId}>${id}`).add(`${id}>${worker.nodeId}`)
     await scene.remove('victim_web')
     await scene.run(RECOVERY_MS)
+    assert.ok(scene.view.get('task', taskId)?.networks.length)
+    cut.clear()
+    await scene.run(RECOVERY_MS)
     assert.deepEqual(scene.running('victim_web'), [])
-    if (NEEDED_FOR_REMOVAL.includes(name)) return
     assert.deepEqual([...scene.view.tasks({ serviceId })], [])
-    assert.deepEqual(
-      (await scene.listBugs()).filter((text) => !text.includes('listener')),
-      [],
-    )
   })
 }
 
@@ -110,17 +152,6 @@ for (const name of ['authorising a start', 'binding a task to its data', 'lookin
     assert.equal(scene.countReady('victim_db'), 1)
   })
 }
-
-test('a service can be removed while its nodes cannot apply any change of its tasks', async () => {
-  using _ = expectFaults()
-  const scene = await FaultScene.open()
-  const serviceId = scene.idOf('service')
-  using _error = inject('applying a task on its node', serviceId)
-  await scene.remove('victim_web')
-  await scene.run(RECOVERY_MS)
-  assert.deepEqual(scene.running('victim_web'), [])
-  assert.deepEqual([...scene.view.tasks({ serviceId })], [])
-})
 
 test('the retries of a task whose allocation fails do not use up the addresses of its network', async () => {
   using _ = expectFaults()

@@ -33,6 +33,7 @@ import {
   isAssigned,
   taskKey,
   upsert,
+  volumeKey,
   type KeyedChange,
 } from './items.ts'
 import { NetworkChannel } from './network-channel.ts'
@@ -133,7 +134,7 @@ export class AssignmentBoard {
     for (const managerId of this.#managers) feed.acquirePeer(managerId)
     this.#store.view((view) => {
       for (const volume of view.byName('volume', volumeKeys.node(nodeId)))
-        this.omissions.attempt({ type: 'volume', id: volume.id }, () => feed.setVolume(volume.id, volume))
+        this.#attemptVolume(volume, () => feed.setVolume(volume.id, volume))
       for (const task of view.tasks({ nodeId })) this.#attemptTask(task, () => this.#assign(feed, task))
     })
     if (this.#isIngressNeeded && this.#ingressId !== undefined) feed.setIngress(this.#ingressId, true)
@@ -218,6 +219,7 @@ export class AssignmentBoard {
     const object = toFaultObject(change.kind, change.object.id)
     const apply = (): void => this.#applyChange(change)
     if (object?.type === 'task') this.#attemptTask(change.object as Task, apply)
+    else if (object?.type === 'volume' && change.type !== 'remove') this.#attemptVolume(change.object as Volume, apply)
     else if (object !== undefined) this.omissions.attempt(object, apply)
   }
 
@@ -231,6 +233,14 @@ export class AssignmentBoard {
     this.omissions.keptIds.delete(task.id)
     for (const { networkId } of task.networks) this.#channels.get(networkId)?.removeTask(task.id)
     if (isAssigned(task)) this.#feeds.get(task.nodeId)?.put(taskKey(task.id), upsert({ $case: 'task', value: task }))
+  }
+
+  /** A volume that a user has removed is sent even if its work throws, because its node must confirm the removal. */
+  #attemptVolume(volume: Volume, work: () => void): void {
+    if (this.omissions.attempt({ type: 'volume', id: volume.id }, work) || !volume.removing) return
+    this.omissions.keptIds.delete(volume.id)
+    for (const nodeId of concernedNodes(volume))
+      this.#feeds.get(nodeId)?.put(volumeKey(volume.id), upsert({ $case: 'volume', value: volume }))
   }
 
   /** Without the addresses of all nodes, a contained task could reach their ports. So it does not start. */

@@ -15,6 +15,7 @@ import type { FaultObject } from '../../../shared/base/faults.ts'
 import type { Logger } from '../../../shared/base/logger.ts'
 import { whenAllEnded } from '../../loop/round-loop.ts'
 import type { Store, WriteView } from '../../store/contract.ts'
+import { writeBareEnd } from '../../task-rules/last-resort.ts'
 import { writeNode, writeStatus, type NodeWrite } from './writes.ts'
 
 /** Limits of a round. Together they fit into one entry. */
@@ -143,13 +144,15 @@ export class WriteQueue {
   }
 
   async #writeStatus({ nodeId, update, unwritten }: StatusItem): Promise<void> {
-    const { clock, logger } = this.#components
+    const { store, clock, logger } = this.#components
     const { taskId } = update
     const isSettled = await this.#commit({ type: 'task', id: taskId }, (view) => {
       if (writeStatus(view, nodeId, update, clock.wallMs()) === 'not-its-task')
         logger.warn({ nodeId, taskId }, 'refused a status report for a task of another node')
     })
-    if (!isSettled) unwritten.add(taskId)
+    if (isSettled) return
+    unwritten.add(taskId)
+    await store.attempt((view) => writeBareEnd(view, nodeId, update), this.#abort.signal)
   }
 
   /** Returns false if the report must be repeated, because of a fault. */
