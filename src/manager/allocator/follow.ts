@@ -1,6 +1,7 @@
 /** Updates the allocator's record from the store, and tracks which objects still need an allocation. */
 import { isDeepStrictEqual } from 'node:util'
 import { TaskState, type Network, type Node, type Service, type Task } from '../../../proto/gen/objects.ts'
+import { listBoundPorts } from '../facts/published-ports.ts'
 import { loginHostsOf } from '../http-routes/http-services.ts'
 import { listKeptAddresses } from '../identity/index.ts'
 import type { Change, ReadView } from '../store/contract.ts'
@@ -32,7 +33,7 @@ export class Follower {
   readonly #nodeIds = new Set<string>()
   readonly #serviceIds = new Set<string>()
   readonly #servicesWithSlots = new Set<string>()
-  /** Services that wait for a port that another service has. */
+  /** Services that wait for a port that is taken. */
   readonly awaitingPorts = new Set<string>()
   /** Tasks marked as ORPHANED, by node. Their addresses become free when the node is removed. */
   readonly #orphans = new Map<string, Set<string>>()
@@ -67,6 +68,7 @@ export class Follower {
         return
       case 'task':
         this.#checkSlotsOf(change.object as Task)
+        if (freesPorts(change as Change<'task'>)) this.#retryPorts()
         if (removed) this.#removeTask(change.object as Task)
         else this.#setTask(change.object as Task)
         return
@@ -267,7 +269,12 @@ function isOrphaned(task: Task): boolean {
   return task.status?.state === TaskState.ORPHANED
 }
 
-/** Services with routes join or leave the ingress network. */
+function freesPorts({ type, object, previous }: Change<'task'>): boolean {
+  if (type === 'remove') return listBoundPorts(object).length > 0
+  return previous !== undefined && listBoundPorts(previous).length > listBoundPorts(object).length
+}
+
+/** Services with routes join or leave the ingress network, and the proxies may give up a port. */
 function concernsAllServices({ object, previous }: Change<'cluster'>): boolean {
   return !isDeepStrictEqual(object.http, previous?.http)
 }

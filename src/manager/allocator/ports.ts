@@ -4,9 +4,17 @@
  * The control API refuses a spec with a port that is in use, but not every spec passes through it: an automatic
  * rollback restores the previous spec, whose port another service may have got meanwhile. So the allocator decides,
  * from the endpoints in the store. A service gets its other ports and its addresses, and waits for the taken one.
+ * A port is also taken while the HTTP proxies have it, or while an old task of another service binds it.
  */
 import { PublishMode, UpdateState, type PortConfig, type Service } from '../../../proto/gen/objects.ts'
-import { findAllocatedMode, listPublishers, listRivals, toPortKey } from '../facts/published-ports.ts'
+import {
+  findAllocatedMode,
+  findRivalTask,
+  isHeldByProxy,
+  listPublishers,
+  listRivals,
+  toPortKey,
+} from '../facts/published-ports.ts'
 import type { ReadView } from '../store/contract.ts'
 import type { Allocations } from './allocations.ts'
 
@@ -31,7 +39,8 @@ export function choosePorts(
     }
     const isFree = (publishedPort: number): boolean => {
       const candidate = { ...port, publishedPort }
-      return !chosen.has(toPortKey(candidate)) && listPublishers(view, candidate).length === 0
+      if (chosen.has(toPortKey(candidate)) || listPublishers(view, candidate).length > 0) return false
+      return mayPublish(service, candidate, view)
     }
     const at = spare.findIndex((known) => known.protocol === port.protocol && known.targetPort === port.targetPort)
     const [kept] = at < 0 ? [] : spare.splice(at, 1)
@@ -48,7 +57,9 @@ export function mayPublish(service: Service, port: PortConfig, view: ReadView): 
   // The node chooses this port when the task starts.
   if (port.publishedPort === 0) return true
   const hasPort = findAllocatedMode(service, port) === port.mode
-  return listRivals(view, service.id, port).every((rival) => hasPort && precedes(service, rival))
+  const rivals = listRivals(view, service.id, port)
+  if (hasPort) return rivals.every((rival) => precedes(service, rival))
+  return rivals.length === 0 && !isHeldByProxy(view, port) && findRivalTask(view, service.id, port) === undefined
 }
 
 /**

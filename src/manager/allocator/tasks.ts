@@ -7,7 +7,7 @@ import {
   type Service,
   type Task,
 } from '../../../proto/gen/objects.ts'
-import { listAwaitedPorts } from '../facts/published-ports.ts'
+import { isHeldByProxy, listAwaitedPorts } from '../facts/published-ports.ts'
 import type { ReadView } from '../store/contract.ts'
 import type { Allocations, Holding } from './allocations.ts'
 import { awaitsPlugin, isAllocated } from './networks.ts'
@@ -44,8 +44,10 @@ export function allocateTask(
   }
   // The mesh can add a port to running tasks later, but a container gets its host-mode ports when it is created.
   const awaited = service && listAwaitedPorts(service).find(({ mode }) => mode === PublishMode.HOST)
-  if (awaited !== undefined)
-    return { kind: 'failed', reason: `port ${awaited.publishedPort} is in use by another service` }
+  if (awaited !== undefined) {
+    const holder = isHeldByProxy(view, awaited) ? 'the HTTP ingress' : 'another service'
+    return { kind: 'failed', reason: `port ${awaited.publishedPort} is in use by ${holder}` }
+  }
   const attachments: NetworkAttachment[] = []
   const holdings: Holding[] = []
   for (const config of networkConfigs(task, service, view)) {

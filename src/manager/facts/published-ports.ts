@@ -3,7 +3,14 @@
  *
  * A spec only asks for a port. A service has the port once the allocator has written it into the service's endpoint.
  */
-import { PublishMode, type PortConfig, type Service } from '../../../proto/gen/objects.ts'
+import {
+  PortProtocol,
+  PublishMode,
+  TaskState,
+  type PortConfig,
+  type Service,
+  type Task,
+} from '../../../proto/gen/objects.ts'
 import { defineIndex, type ReadView } from '../store/index.ts'
 
 type Port = Pick<PortConfig, 'protocol' | 'publishedPort'>
@@ -52,6 +59,42 @@ export function listRivals(view: ReadView, serviceId: string, port: PortConfig):
     const mode = other.id === serviceId ? undefined : findAllocatedMode(other, port)
     return mode !== undefined && !canShare(mode, port.mode)
   })
+}
+
+/** Returns a service that has this TCP port in its endpoint. */
+export function findPublisher(view: ReadView, tcpPort: number): Service | undefined {
+  const port = { protocol: PortProtocol.TCP, publishedPort: tcpPort }
+  return listPublishers(view, port).find((service) => findAllocatedMode(service, port) !== undefined)
+}
+
+/** Returns the TCP ports that the HTTP ingress is set to listen on. */
+export function listProxyPorts(view: ReadView): readonly number[] {
+  const settings = view.cluster()?.http
+  return settings?.enabled === true ? [settings.httpPort, settings.httpsPort] : []
+}
+
+/** Returns whether the HTTP proxies have the port. A service that had it before them keeps it. */
+export function isHeldByProxy(view: ReadView, { protocol, publishedPort }: Port): boolean {
+  if (protocol !== PortProtocol.TCP || !listProxyPorts(view).includes(publishedPort)) return false
+  return findPublisher(view, publishedPort) === undefined
+}
+
+/**
+ * Returns the host-mode ports that the task binds whenever its container starts. A task keeps the ports that it was
+ * created with, even if its service has given them up.
+ */
+export function listBoundPorts({ endpoint, status, desiredState, isRevivable }: Task): readonly PortConfig[] {
+  const isWanted = desiredState <= TaskState.COMPLETE && (status?.state ?? TaskState.NEW) <= TaskState.RUNNING
+  if (endpoint === undefined || !(isWanted || isRevivable === true)) return []
+  return endpoint.ports.filter(({ mode, publishedPort }) => mode === PublishMode.HOST && publishedPort !== 0)
+}
+
+const TASKS_BY_PORT = defineIndex('task', (task) => listBoundPorts(task).map(toPortKey))
+
+/** Returns a task of another service that binds the port, and cannot share it with the service `serviceId`. */
+export function findRivalTask(view: ReadView, serviceId: string, port: PortConfig): Task | undefined {
+  if (canShare(PublishMode.HOST, port.mode)) return undefined
+  return view.byKey(TASKS_BY_PORT, toPortKey(port)).find((task) => task.serviceId !== serviceId)
 }
 
 /** Returns the fixed ports that the allocator has not given to the service, because others have them. */

@@ -22,7 +22,7 @@ import { defineSelection, type ReadView } from '../store/index.ts'
 import { staysStopped } from '../../shared/service-spec/stops.ts'
 import { isBug } from '../../shared/base/faults.ts'
 import { ownerOf, STACK_LABEL } from '../../shared/base/stack-labels.ts'
-import { listPublishers } from '../facts/published-ports.ts'
+import { findPublisher } from '../facts/published-ports.ts'
 import { listServices } from '../facts/stack-index.ts'
 import { toTrustedRanges } from './trusted-proxies.ts'
 import { writableMounts } from '../volumes/mounts.ts'
@@ -68,10 +68,6 @@ export function findLoginServices(view: ReadView): ReadonlySet<string> {
 export function publishes(service: Service | undefined, tcpPort: number): boolean {
   const ports = [...(service?.spec?.endpoint?.ports ?? []), ...(service?.endpoint?.ports ?? [])]
   return ports.some(({ protocol, publishedPort }) => protocol === PortProtocol.TCP && publishedPort === tcpPort)
-}
-
-export function findPublisher(view: ReadView, tcpPort: number): Service | undefined {
-  return listPublishers(view, { protocol: PortProtocol.TCP, publishedPort: tcpPort })[0]
 }
 
 /** Returns undefined while the HTTP ingress is disabled. */

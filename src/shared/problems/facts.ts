@@ -101,12 +101,13 @@ export interface ExposedPort {
   readonly router: string | undefined
 }
 
-/** The first port that a service waits for, because another service has it. */
+/** The first port that a service waits for, because it is taken. */
 export interface TakenPort {
   readonly service: Service
   /** As Compose writes it, such as `8080:80`. */
   readonly name: string
-  readonly holder: Service
+  /** An `old-task` binds the port in host mode, although its service has given the port up. */
+  readonly holder: { readonly kind: 'service' | 'old-task'; readonly service: Service } | { readonly kind: 'proxy' }
 }
 
 /** A delegated stack whose services or runs exceed its grants, usually since an upgrade or a restore. */

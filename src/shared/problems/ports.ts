@@ -28,14 +28,21 @@ export function findPortProblems({ exposedPorts = [] }: StatusFacts): readonly P
   })
 }
 
+const PORT_HOLDERS: Readonly<Record<TakenPort['holder']['kind'], { readonly who: string; readonly remedy: string }>> = {
+  service: { who: 'another service', remedy: 'remove this one from the other service' },
+  'old-task': { who: 'an old task of another service', remedy: 'finish the update of the other service' },
+  proxy: { who: 'the HTTP ingress', remedy: 'run "essaim http disable"' },
+}
+
 /** Only admins get the detail, because the holder may belong to another stack. */
 export function toTakenPortProblem({ service, name, holder }: TakenPort): ProblemFinding {
   const subject = toServiceSubject(service)
+  const { who, remedy } = PORT_HOLDERS[holder.kind]
   return createFinding('port-taken', `port/${service.id}`, {
     critical: true,
     subject,
-    message: `Service ${subject.name} waits for its port ${name}, because another service has it`,
-    detail: toServiceSubject(holder).name,
-    advice: `Publish another port, or remove this one from the other service; ${subject.name} then gets it immediately`,
+    message: `Service ${subject.name} waits for its port ${name}, because ${who} has it`,
+    detail: holder.kind === 'proxy' ? '' : toServiceSubject(holder.service).name,
+    advice: `Publish another port, or ${remedy}; ${subject.name} then gets it immediately`,
   })
 }

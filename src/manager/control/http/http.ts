@@ -21,13 +21,8 @@ import {
 } from '../../../shared/http-routes/index.ts'
 import { certificateStates, validateAcmeSettings } from '../../acme/index.ts'
 import { findIngress } from '../../allocator/index.ts'
-import {
-  declaredHttpServices,
-  hasRoutes,
-  readableHttpServices,
-  findPublisher,
-  publishes,
-} from '../../http-routes/http-services.ts'
+import { declaredHttpServices, hasRoutes, readableHttpServices, publishes } from '../../http-routes/http-services.ts'
+import { findPublisher, listProxyPorts } from '../../facts/published-ports.ts'
 import { containerOf, isOnHostNetwork } from '../../facts/service-state.ts'
 import type { ReadView } from '../../store/contract.ts'
 import { isProxyName } from '../../http-routes/trusted-proxies.ts'
@@ -128,7 +123,7 @@ function validateTrustedProxies(entries: readonly string[]): void {
 
 function toState(view: ReadView, dateMs: number): HttpState {
   const settings = { ...httpSettings(view.cluster()), imported: {} }
-  const taken = portsOf(view).flatMap((port) => {
+  const taken = listProxyPorts(view).flatMap((port) => {
     const name = findPublisher(view, port)?.spec?.annotations?.name
     if (name === undefined) return []
     return `the service ${name} publishes port ${port} and keeps it; remove the service or its port, and the proxy takes over`
@@ -145,14 +140,9 @@ function toState(view: ReadView, dateMs: number): HttpState {
   }
 }
 
-function portsOf(view: ReadView): readonly number[] {
-  const settings = view.cluster()?.http
-  return settings?.enabled === true ? [settings.httpPort, settings.httpsPort] : []
-}
-
 /** Refuses a service that would take a port from the proxies. @throws invalid-argument `port-in-use` */
 export function checkHttpPorts(view: ReadView, service: Service): void {
-  const port = portsOf(view).find((each) => publishes(service, each) && findPublisher(view, each) === undefined)
+  const port = listProxyPorts(view).find((each) => publishes(service, each) && findPublisher(view, each) === undefined)
   if (port === undefined) return
   throw invalidArgument(
     'port-in-use',

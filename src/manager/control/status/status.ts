@@ -4,6 +4,7 @@ import {
   TaskState,
   type AlertSettings,
   type AlertTarget,
+  type PortConfig,
   type Release,
   type Service,
   type Task,
@@ -48,7 +49,7 @@ import { staysFinished } from '../../task-rules/exit-marks.ts'
 import { eligibility } from '../../task-rules/eligibility.ts'
 import { listUngrantedStops } from '../../task-rules/grants.ts'
 import { shouldRun, newestFirst } from '../../task-rules/task-life.ts'
-import { listAwaitedPorts, listRivals } from '../../facts/published-ports.ts'
+import { findRivalTask, isHeldByProxy, listAwaitedPorts, listRivals } from '../../facts/published-ports.ts'
 import type { RaftNode } from '../../raft/contract.ts'
 import { findRouteConflicts } from '../../http-routes/route-conflicts.ts'
 import { effectiveMode } from '../../facts/service-state.ts'
@@ -140,10 +141,19 @@ function chooseName(targets: readonly AlertTarget[], { name, format }: AlertTarg
 
 function findTakenPort(view: ReadView, service: Service): TakenPort | undefined {
   for (const port of listAwaitedPorts(service)) {
-    const [holder] = listRivals(view, service.id, port)
+    const holder = findPortHolder(view, service, port)
     if (holder !== undefined) return { service, name: formatPort(port), holder }
   }
   return undefined
+}
+
+function findPortHolder(view: ReadView, { id }: Service, port: PortConfig): TakenPort['holder'] | undefined {
+  const [rival] = listRivals(view, id, port)
+  if (rival !== undefined) return { kind: 'service', service: rival }
+  if (isHeldByProxy(view, port)) return { kind: 'proxy' }
+  const task = findRivalTask(view, id, port)
+  const service = task && view.get('service', task.serviceId)
+  return service && { kind: 'old-task', service }
 }
 
 function listProblems(view: ReadView, components: StatusComponents, request: ProblemsRequest): ProblemList {

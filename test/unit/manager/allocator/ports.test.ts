@@ -120,6 +120,57 @@ function holding(service: Service, endpoint: EndpointSpec): Service {
   return { ...asking(service, endpoint), endpoint: { spec: endpoint, ports: endpoint.ports, virtualIps: [] } }
 }
 
+test('an automatic rollback leaves a port with the HTTP proxies', async () => {
+  const scene = await ReleaseScene.start()
+  const listProxyPorts = () => scene.cluster.workers.map(({ assigned }) => assigned?.httpListeners.get('')?.httpPort)
+  const spec = serviceSpec('web', { endpoint: toEndpoint(INGRESS, 80), update: UPDATE })
+  await scene.ask(ControlService.createService, { spec })
+  await scene.run(5_000)
+  await scene.enableHttp()
+  await scene.run(1_000)
+  assert.deepEqual(listProxyPorts(), [0, 0, 0])
+  await scene.update('web', (old) => ({ ...old, endpoint: toEndpoint(INGRESS, 8_081) }))
+  await scene.run(15_000)
+  crash(scene, 'web')
+  await scene.run(30_000)
+  assert.deepEqual(scene.service('web')?.spec?.endpoint, toEndpoint(INGRESS, 80))
+  assert.deepEqual(portsOf(scene.service('web')), [])
+  assert.deepEqual(listProxyPorts(), [80, 80, 80])
+  assert.deepEqual(await listProblems(scene), [
+    'Service web waits for its port 80:80, because the HTTP ingress has it.',
+  ])
+
+  await scene.write((view) => {
+    const cluster = view.cluster() ?? assert.fail()
+    view.update('cluster', { ...cluster, http: cluster.http && { ...cluster.http, enabled: false } })
+  })
+  await scene.run(5_000)
+  assert.deepEqual(portsOf(scene.service('web')), [80])
+})
+
+test('the mesh does not get a port while an old task of another service binds it', async () => {
+  const scene = await ReleaseScene.start()
+  const spec = serviceSpec('web', {
+    endpoint: toEndpoint(HOST, 8_080),
+    mode: { mode: { $case: 'replicated', value: { replicas: 2 } } },
+    update: { parallelism: 1, delayNs: 100e9 },
+  })
+  await scene.ask(ControlService.createService, { spec })
+  await scene.run(5_000)
+  await scene.update('web', (old) => ({ ...old, endpoint: toEndpoint(HOST, 8_081) }))
+  await scene.run(15_000)
+  await scene.ask(ControlService.createService, { spec: serviceSpec('bank', { endpoint: toEndpoint(INGRESS, 8_080) }) })
+  await scene.run(15_000)
+  assert.deepEqual(portsOf(scene.service('bank')), [])
+  assert.deepEqual(await listProblems(scene), [
+    'Service bank waits for its port 8080:80, because an old task of another service has it: web.',
+  ])
+
+  await scene.run(120_000)
+  assert.deepEqual(portsOf(scene.service('bank')), [8_080])
+  assert.deepEqual(await listProblems(scene), [])
+})
+
 test('a new leader that finds a port in two endpoints takes it from the service that was rolled back', async () => {
   for (const [rolledBack, other] of [
     ['a', 'b'],
