@@ -71,6 +71,7 @@ export const SPECIAL_ERROR_POINTS = {
   'looking for an earlier database': at('volumes/places.ts', 'findEarlierDatabase', 'task.serviceId', 'scheduler loop'),
   'applying a task on its node': at('../worker/tasks/task-set.ts', '#apply', 'task.serviceId', 'task runner'),
   'recording addresses': at('allocator/follow.ts', '#setService', 'service.id', 'allocator loop'),
+  'reading subnets': at('allocator/networks.ts', 'prefixesOf', 'network.id', 'allocator loop', 'network'),
   'an index': at('store/indexes.ts', 'serviceReferences', 'service.spec?.annotations?.name', 'indexes of the store'),
   'all routes': at('http-routes/http-services.ts', 'httpListeners', "'all'", 'assignments of routes'),
   "the nodes' addresses": at(

@@ -1,5 +1,6 @@
 /** Allocates subnets, gateways and VNIs of networks. */
 import { Network, type IpamConfig, type Node } from '../../../proto/gen/objects.ts'
+import { formatError } from '../../shared/base/faults.ts'
 import { newClusterObjectId } from '../../shared/base/ids.ts'
 import type { Random } from '../../shared/base/random.ts'
 import {
@@ -96,7 +97,7 @@ function subnetsFor(
   lingering: readonly Cidr[],
   pools: readonly IpamConfig[] | undefined,
 ): readonly IpamConfig[] | string {
-  const taken = others.flatMap((other) => prefixesOf(other))
+  const taken = others.flatMap(listTakenSubnets)
   const configs: IpamConfig[] = []
   const all = network.spec?.ipam?.configs ?? []
   const requested = pools ?? all.filter((config) => !isIpv6Text(config.subnet))
@@ -134,6 +135,19 @@ function subnet6For(
   if (config === undefined || subnet === undefined) return 'no IPv4 subnet'
   const planned = planSubnet6(network.id, subnet, addressPart(config.gateway), asked)
   return typeof planned === 'string' ? planned : { ...planned, range: '', reserved: asked?.reserved ?? {} }
+}
+
+/**
+ * No subnet may be given out while those of one network are unknown. The fault then belongs to each new network, so its
+ * error names the one whose removal would end it.
+ */
+function listTakenSubnets(network: Network): readonly Cidr[] {
+  try {
+    return prefixesOf(network)
+  } catch (cause) {
+    const name = network.spec?.annotations?.name ?? network.id
+    throw new Error(`cannot read the subnets of network ${name}: ${formatError(cause)}`, { cause })
+  }
 }
 
 function prefixesOf(network: Network): readonly Cidr[] {

@@ -153,7 +153,7 @@ export class Faults {
 
   /** One bug may hit thousands of objects, each of them every 30 s. Only the first time is logged. */
   #logOnce(site: FaultSite, error: unknown): void {
-    const frames = listFrames(error)
+    const frames = listFrames(findBug(error) ?? error)
     const trace = `${site.part}\n${frames[0] ?? formatError(error)}`
     if (this.#loggedTraces.has(trace)) return
     const [oldest] = this.#loggedTraces

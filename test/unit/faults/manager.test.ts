@@ -188,6 +188,25 @@ test('an allocator that cannot record the addresses of a service gives out none,
   assert.deepEqual(scene.checkers.violations, [])
 })
 
+test('no subnet is given out while those of one network cannot be read, and status names that network', async () => {
+  using _ = expectFaults()
+  const scene = await FaultScene.open()
+  using _error = inject('reading subnets', scene.idOf('network'))
+  await scene.ask(ControlService.createNetwork, { spec: NetworkSpec.fromPartial({ annotations: { name: 'late' } }) })
+  await scene.ask(ControlService.createService, { spec: toPlainSpec('waiting', {}, 'late') })
+  await scene.scale('other_plain', 3)
+  await scene.run(5_000)
+  assert.deepEqual([scene.countReady('waiting'), scene.countReady('other_plain')], [0, 3])
+  assert.match((await scene.listBugs()).join(), /network late, .*cannot read the subnets of network victim_default/)
+
+  await scene.remove('victim_web', 'victim_db')
+  await scene.run(5_000)
+  await scene.ask(ControlService.removeNetwork, { reference: 'victim_default', force: false })
+  await scene.run(RECOVERY_MS)
+  assert.equal(scene.countReady('waiting'), 1)
+  assert.deepEqual(await scene.listBugs(), [])
+})
+
 test('a write that an index cannot handle is refused, and a stored object like that can be removed', async () => {
   using _ = expectFaults()
   const scene = await FaultScene.open()
