@@ -7,7 +7,7 @@ import {
   ResolutionMode,
   type Placement,
   type ResourceRequirements,
-  type ServiceSpec,
+  ServiceSpec,
   type TaskSpec,
 } from '../../../../proto/gen/objects.ts'
 import { notImplemented } from '../../../shared/base/errors.ts'
@@ -15,7 +15,7 @@ import { validateFields, validateTemplates } from '../../../shared/service-spec/
 import { parseConstraint } from '../../constraint/index.ts'
 import { strategyNames } from '../../scheduler/index.ts'
 import { isJobMode } from '../../facts/service-state.ts'
-import { MAX_TRANSACTION_CHANGES } from '../../store/limits.ts'
+import { MAX_TRANSACTION_BYTES, MAX_TRANSACTION_CHANGES } from '../../store/limits.ts'
 import { trackedMounts } from '../../volumes/mounts.ts'
 import { badField } from '../refusals.ts'
 import { validateAnnotations } from './annotations.ts'
@@ -23,6 +23,8 @@ import { validateReplicatedMounts } from './replicated-mounts.ts'
 
 /** One transaction assigns a task, and claims its volumes. */
 const MAX_VOLUMES = MAX_TRANSACTION_CHANGES - 1
+/** An updated service keeps its previous spec too. Both must fit into one transaction, with the service's endpoint. */
+const MAX_SPEC_KIB = MAX_TRANSACTION_BYTES / 1_024 / 2 - 12
 
 /** @throws invalid-argument `bad-spec` (fact `field`), `bad-constraint`, `unknown-constraint-key` */
 export function validateServiceSpec(
@@ -44,6 +46,7 @@ export function validateServiceSpec(
     )
   // A job never uses its rollback config.
   validateFields(isJobMode(spec) ? { ...spec, rollback: undefined } : spec)
+  validateSize(spec)
   validateTemplates(spec)
   if (task.resources !== undefined) validateMemory(task.resources)
   if (task.placement !== undefined) validatePlacement(task.placement)
@@ -58,6 +61,16 @@ export function validateServiceSpec(
       "EndpointSpec: port published with ingress mode can't be used with dnsrr mode",
       'publish it with mode=host, or use the endpoint mode vip',
     )
+}
+
+function validateSize(spec: ServiceSpec): void {
+  const sizeKib = Math.ceil(ServiceSpec.encode(spec).finish().length / 1_024)
+  if (sizeKib <= MAX_SPEC_KIB) return
+  throw badField(
+    '',
+    `the service's spec has ${sizeKib} KiB, and the limit is ${MAX_SPEC_KIB} KiB`,
+    'move large variables or labels into a config or a secret',
+  )
 }
 
 function validateMemory({ limits, reservations, swapBytes }: ResourceRequirements): void {

@@ -1,7 +1,7 @@
 /** The versions of services, and the sentences that the leader derives from its commits. */
 import assert from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
-import { UpdateServiceRequest } from '../../../../proto/gen/control.ts'
+import { CreateServiceRequest, UpdateServiceRequest } from '../../../../proto/gen/control.ts'
 import { BackupRepository, Node, NodeState, ServiceSpec, TaskState, Volume } from '../../../../proto/gen/objects.ts'
 import { Maintenance, Task, UpdateState } from '../../../../proto/gen/objects.ts'
 import { UsageReport } from '../../../../proto/gen/usage.ts'
@@ -110,6 +110,18 @@ test('a service with a very large spec can still be updated, and keeps fewer ver
   for (let tag = 2; tag <= 12; tag++)
     await update({ spec: specWith({ image: `app:${tag}`, args: ['x'.repeat(100_000)] }) })
   assert.deepEqual(await versions(), ['11 app:11', '12 app:12'])
+})
+
+test('the largest spec that is accepted can be updated, and a larger one is refused at its creation', async (t) => {
+  const { update, control } = await setUp(t)
+  const withVariables = (kib: number, image: string) => specWith({ image, env: [`A=${'x'.repeat(kib * 1_024)}`] })
+  for (const [tag, kib] of [499, 499, 255, 499].entries()) await update({ spec: withVariables(kib, `app:${tag}`) })
+  await update({ rollback: true })
+  const spec = { ...withVariables(700, 'app:1'), annotations: { name: 'large', labels: {} } }
+  await assert.rejects(control.createService(CreateServiceRequest.create({ spec }), call), {
+    code: 'bad-spec',
+    message: "the service's spec has 701 KiB, and the limit is 500 KiB",
+  })
 })
 
 test('changed ports are shown as they are published', () => {
