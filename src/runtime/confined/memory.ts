@@ -44,23 +44,58 @@ export function formatGoLimit(limitBytes: number): string {
   return String(Math.floor(Math.max(0, limitBytes - GO_UNUSED_BYTES) * GO_HEAP_SHARE))
 }
 
-/** The kernel only refuses an allocation, so each program's own words are the only evidence. */
-const OUT_OF_MEMORY = [
-  // Go.
-  /^fatal error: .*(out of memory|cannot allocate memory)/m,
-  /^runtime\/cgo: pthread_create failed/m,
-  // rsync.
-  /^(\[\w+\]|ERROR:) out of memory/m,
-  // coreutils and xz.
-  /^\w+: (memory exhausted|\(stdin\): Cannot allocate memory)$/m,
-  // Node.js.
-  /^(FATAL ERROR:|# Fatal) .*out of memory/m,
+/** How a sandbox has ended. bwrap reports its program's signal as 128 plus the number. */
+interface ProgramEnd {
+  readonly program: string
+  readonly code: number | null
+}
+
+/** What a program prints when an allocation fails, and the ends that make the text credible. */
+interface OutOfMemorySign {
+  readonly text: RegExp
+  fits(end: ProgramEnd): boolean
+}
+
+/**
+ * At `RLIMIT_DATA` the kernel only refuses an allocation, and records nothing. So a program's words are needed. But its
+ * errors also quote a container's file names, and a name can imitate those words. A text therefore counts only with an
+ * end that no file name can cause, or from a program that escapes the line breaks in names.
+ */
+const OUT_OF_MEMORY: readonly OutOfMemorySign[] = [
+  // Only Go's runtime ends restic with 2.
+  {
+    text: /^(fatal error: .*(out of memory|cannot allocate memory)|runtime\/cgo: pthread_create failed)/m,
+    fits: ({ code }) => code === 2,
+  },
+  // Node.js aborts.
+  { text: /^(FATAL ERROR:|# Fatal) .*out of memory/m, fits: ({ code }) => code === null || code > 128 },
+  { text: /^(\[\w+\]|ERROR:) out of memory/m, fits: ({ program }) => program === 'rsync' },
+  { text: /^cp: memory exhausted$/m, fits: ({ program }) => program === 'cp' },
+  { text: /^xz: \(stdin\): Cannot allocate memory$/m, fits: ({ program }) => program === 'xz' },
 ]
 
-/** Returns whether a program's error output says that it has reached its limit. */
-export const saysOutOfMemory = (errorText: string): boolean => OUT_OF_MEMORY.some((pattern) => pattern.test(errorText))
+/** Longer than each of these texts. */
+const MAX_LINE_LENGTH = 1_000
 
-/** Returns whether a sandbox was ended by SIGKILL. bwrap reports its program's signal as 128 plus the number. */
+/** Reads all of a program's error output, because Go prints long stack traces after its message. */
+export class OutOfMemoryWatch {
+  readonly #seen = new Set<OutOfMemorySign>()
+  /** The start of the line that the output has reached. */
+  #openLine = ''
+
+  read(text: string): void {
+    const lines = this.#openLine + text
+    for (const sign of OUT_OF_MEMORY) if (sign.text.test(lines)) this.#seen.add(sign)
+    this.#openLine = lines.slice(lines.lastIndexOf('\n') + 1).slice(0, MAX_LINE_LENGTH)
+  }
+
+  /** Returns whether the program has failed because it reached its limit. */
+  explains(end: ProgramEnd): boolean {
+    return this.#seen.values().some((sign) => sign.fits(end))
+  }
+}
+
+/** Returns whether a sandbox was ended by SIGKILL. */
 export const wasKilled = (code: number | null, signal: NodeJS.Signals | null): boolean =>
   code === 137 || signal === 'SIGKILL'
 

@@ -9,7 +9,7 @@ import { toSafeText } from '../../shared/base/safe-text.ts'
 import type { SandboxSpec } from './contract.ts'
 import { isInstalled } from './host-files.ts'
 import { prepareSandbox } from './launcher.ts'
-import { countKernelKills, saysOutOfMemory, toKillError, toLimitError, wasKilled } from './memory.ts'
+import { countKernelKills, OutOfMemoryWatch, toKillError, toLimitError, wasKilled } from './memory.ts'
 
 /** Only the end of a program's error output is kept. */
 const ERROR_TEXT_LENGTH = 1_000
@@ -105,10 +105,9 @@ interface MemoryAtStart {
 async function awaitEnd(child: ChildProcess, request: ConfinedRequest, memory: MemoryAtStart): Promise<number> {
   const { command, tolerated = [], signal } = request
   let errorText = ''
-  const seen = { outOfMemory: false }
+  const outOfMemory = new OutOfMemoryWatch()
   child.stderr?.setEncoding('utf8').on('data', (text: string) => {
-    // Go prints long stack traces after this message, so the end of the output lacks it.
-    seen.outOfMemory ||= saysOutOfMemory(errorText + text)
+    outOfMemory.read(text)
     errorText = (errorText + text).slice(-ERROR_TEXT_LENGTH)
   })
   const kill = (): void => {
@@ -124,7 +123,7 @@ async function awaitEnd(child: ChildProcess, request: ConfinedRequest, memory: M
     signal.throwIfAborted()
     if (code === 0 || (code !== null && tolerated.includes(code))) return code
     if (wasKilled(code, child.signalCode)) throw toKillError(command[0] ?? '')
-    if (seen.outOfMemory) throw toLimitError(request, memory.limitBytes)
+    if (outOfMemory.explains({ program: command[0] ?? '', code })) throw toLimitError(request, memory.limitBytes)
     const ending = code === null ? `it was killed by ${String(child.signalCode)}` : `exit code ${code}`
     // The text may contain untrusted file names, whose escape sequences the user's terminal would interpret.
     const reason = toSafeText(errorText.trim()) || ending

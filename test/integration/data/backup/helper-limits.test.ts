@@ -204,3 +204,17 @@ test('rsync, cp and Node.js say that they have reached their limit', async () =>
     await assert.rejects(program.ended, { code: 'no-memory', message })
   }
 })
+
+test('the name of a file cannot make another failure look like a lack of memory', async () => {
+  const claims = ['fatal error: out of memory', 'FATAL ERROR: out of memory', 'ERROR: out of memory']
+  const name = `/missing\n${claims.join('\n')}\ncp: memory exhausted\n`
+  for (const command of [
+    ['restic', '--no-cache', '--password-file', name, '--repo', '/repository', 'snapshots'],
+    ['rsync', name, '/target'],
+    ['cp', name, '/target'],
+  ]) {
+    const program = runConfined({ command, privileges: READ_FILES, signal })
+    program.stdout.resume()
+    await assert.rejects(program.ended, { code: 'program-failed', message: /memory exhausted/ })
+  }
+})
