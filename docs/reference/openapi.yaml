@@ -4995,7 +4995,6 @@ components:
             $ref: "#/components/schemas/VolumeForecast"
           description: The volumes that the nodes own. With several nodes, their names have the form `NAME@NODE`.
         Pauses:
-          description: Absent if a manager of 0.5.0 has made the forecast.
           type: array
           items:
             $ref: "#/components/schemas/PauseForecast"
@@ -5003,6 +5002,7 @@ components:
         - KeepsMajority
         - Tasks
         - Volumes
+        - Pauses
       description: It holds as long as nothing else changes.
     NodeUsage:
       type: object
@@ -6113,9 +6113,6 @@ components:
         DataFrom:
           description: A stack from which the volumes of this new stack are filled.
           type: string
-        AdminOnly:
-          description: Refused if true, because delegation is permanent. Clients of version 0.4 can send it.
-          type: boolean
         LimitsVariables:
           description: No stored value has chosen the client's files, variables or images. A delegated stack needs this.
           type: boolean
@@ -6618,9 +6615,6 @@ components:
         DataFrom:
           description: A stack from which the volumes of this new stack are filled.
           type: string
-        AdminOnly:
-          description: Refused if true, because delegation is permanent. Clients of version 0.4 can send it.
-          type: boolean
         LimitsVariables:
           description: No stored value has chosen the client's files, variables or images. A delegated stack needs this.
           type: boolean
@@ -6941,7 +6935,7 @@ components:
             - Image
             - CopyImage
         Listing:
-          description: Only without `Seed`. Version 0.4.0 neither sends nor accepts it.
+          description: Only without `Seed`.
           $ref: "#/components/schemas/ShippedListing"
       required:
         - Context
@@ -7309,8 +7303,8 @@ components:
           items:
             type: string
         FeatureLevel:
-          description: The cluster's feature level. Versions before 0.4 do not send it.
           type: integer
+          description: The cluster's feature level.
           format: int64
         Networks:
           type: array
@@ -7353,6 +7347,7 @@ components:
         - Specs
         - EarlierSpecs
         - Volumes
+        - FeatureLevel
         - Networks
       description: What a client has to know about a stack to turn a Compose file into a release.
     StackState:
@@ -8065,11 +8060,6 @@ components:
             type: array
             items:
               type: string
-        Reserved:
-          description: "Only clients of version 0.3 write and read this: the names that an earlier release has referred to."
-          type: array
-          items:
-            type: string
       required:
         - Mentioned
         - EnvFiles

@@ -40,7 +40,7 @@ export interface IssueCertificateRequest {
   readonly token: string;
   /** Only used when the node joins. */
   readonly availability: NodeAvailability;
-  /** Instead of `token`, so that an earlier leader refuses the request, and creates no second node. */
+  /** Instead of `token`. */
   readonly readmission?: Readmission | undefined;
 }
 

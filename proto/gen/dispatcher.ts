@@ -279,7 +279,7 @@ export interface HttpService {
   readonly isStopped?:
     | boolean
     | undefined;
-  /** The stage of its stack (src/manager/facts/release-stages.ts). Unset without a stack, and below feature level 9. */
+  /** The stage of its stack (src/manager/facts/release-stages.ts). Unset without a stack. */
   readonly stage?:
     | string
     | undefined;

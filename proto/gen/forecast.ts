@@ -25,7 +25,7 @@ export interface Forecast {
   readonly tasks: readonly TaskFate[];
   readonly volumes: readonly VolumeFate[];
   readonly pauses: readonly ServicePause[];
-  /** False from a leader of 0.5.0, which predicts no pauses and ignores `other_node_ids`. */
+  /** Always true. Without it, a manager of 0.6.0 ignores `pauses`. */
   readonly isComplete: boolean;
 }
 
@@ -59,7 +59,7 @@ export interface VolumeFate {
 export interface CapacityRequest {
 }
 
-/** How much memory and CPU the cluster is expected to need. Empty before feature level 9. */
+/** How much memory and CPU the cluster is expected to need. */
 export interface Capacity {
   /** By service id, for one task. */
   readonly estimates: { [key: string]: Capacity_TaskEstimate };

@@ -126,9 +126,9 @@ export const ReleaseOrigin = {
   SERVICES: 2,
   /** VARIABLES - What ran before, with the stack's current variables. */
   VARIABLES: 3,
-  /** BUILD - It only builds images, which a later release takes. From feature level 11. */
+  /** BUILD - It only builds images, which a later release takes. */
   BUILD: 4,
-  /** RUN - Prepares a command of `essaim compose run`. From feature level 11. */
+  /** RUN - Prepares a command of `essaim compose run`. */
   RUN: 5,
 } as const;
 
@@ -861,11 +861,11 @@ export interface ServiceSpec {
     | undefined;
   /** Essaim only: moves tasks when a node joins or returns. */
   readonly rebalance: boolean;
-  /** Only a release sets this, from feature level 11. It is outside `task`, because a change replaces no task. */
+  /** Only a release sets this. It is outside `task`, because a change replaces no task. */
   readonly composeKeys?:
     | ServiceSpec_ComposeKeys
     | undefined;
-  /** Version 0.3 recorded who chose the image and the mounts. Only the upgrade reads this. */
+  /** Version 0.3 recorded who chose the image and the mounts. Only the restore of its backups reads this. */
   readonly authors?: SpecAuthors | undefined;
 }
 
@@ -924,7 +924,7 @@ export interface ServiceStop {
     | undefined;
   /**
    * The number of a release that has changed other services, and ended before it gave this one its new version. The
-   * data may have been migrated, so `stack start` refuses the service. From feature level 12.
+   * data may have been migrated, so `stack start` refuses the service.
    */
   readonly missedRelease?: number | undefined;
 }
@@ -945,7 +945,7 @@ export interface StopOrder {
     | undefined;
   /** The proxies hold the service's requests, instead of responding with 503. */
   readonly isRestart: boolean;
-  /** Only in a task that `docker stop` has stopped, from feature level 12: the `boot_id` of its node at that time. */
+  /** Only in a task that `docker stop` has stopped: the `boot_id` of its node at that time. */
   readonly bootId?: string | undefined;
 }
 
@@ -1047,7 +1047,7 @@ export interface Service {
   readonly startFirstVersion?:
     | number
     | undefined;
-  /** A release has written it, but none has completed since. The next one verifies it. From feature level 12. */
+  /** A release has written it, but none has completed since. The next one verifies it. */
   readonly unverified?:
     | Service_Unverified
     | undefined;
@@ -1060,7 +1060,7 @@ export interface Service {
     | undefined;
   /**
    * Only its file and its image say whether it is a server, and a user's deployment repeats it without a question.
-   * From feature level 12, as is the next field. Read both with src/manager/task-rules/exit-marks.ts.
+   * Read this field and the next with src/manager/task-rules/exit-marks.ts.
    */
   readonly followsFile?:
     | boolean
@@ -1084,7 +1084,7 @@ export interface Service {
   readonly suspended?:
     | boolean
     | undefined;
-  /** Set while a user keeps any of its replicas stopped. From feature level 11. */
+  /** Set while a user keeps any of its replicas stopped. */
   readonly stop?:
     | ServiceStop
     | undefined;
@@ -1096,7 +1096,7 @@ export interface Service {
   readonly joinsVolumes?:
     | boolean
     | undefined;
-  /** Absent unless it has had replicas with data. Only the allocator writes it. From feature level 11. */
+  /** Absent unless it has had replicas with data. Only the allocator writes it. */
   readonly identities?:
     | SlotIdentities
     | undefined;
@@ -1257,18 +1257,18 @@ export interface Release {
   readonly periodicPoints?:
     | boolean
     | undefined;
-  /** Replaces the grace period of the tasks that it stops. From feature level 11. */
+  /** Replaces the grace period of the tasks that it stops. */
   readonly stopTimeoutSeconds?:
     | number
     | undefined;
   /**
    * It leaves all services as they are if it does not complete: the stack has no working version to return to, a
-   * later command has replaced the release, or its only failures are isolated. From feature level 12.
+   * later command has replaced the release, or its only failures are isolated.
    */
   readonly skipsRollback?:
     | boolean
     | undefined;
-  /** Set for a partial release: its files and its commit apply only to these services. From feature level 11. */
+  /** Set for a partial release: its files and its commit apply only to these services. */
   readonly selection?: Release_Selection | undefined;
 }
 
@@ -1346,7 +1346,7 @@ export interface ReleaseDependency {
   readonly condition: DependencyCondition;
   /** The release continues if the condition cannot be fulfilled. */
   readonly optional: boolean;
-  /** `restart: true`. From feature level 11. */
+  /** `restart: true`. */
   readonly restart?: boolean | undefined;
 }
 
@@ -1436,15 +1436,15 @@ export interface ReleaseService {
   readonly followsRestart?:
     | boolean
     | undefined;
-  /** Its tasks are replaced even if its spec is unchanged. From feature level 11. */
+  /** Its tasks are replaced even if its spec is unchanged. */
   readonly isRecreated?:
     | boolean
     | undefined;
-  /** Before the release, it was down. From feature level 12, any stop of all its replicas counts. */
+  /** Before the release, it was down, or all its replicas were stopped. */
   readonly wasStopped?:
     | boolean
     | undefined;
-  /** Before the release, it had `Service.unverified` without `was_interrupted`. From feature level 12. */
+  /** Before the release, it had `Service.unverified` without `was_interrupted`. */
   readonly wasUnverified?:
     | boolean
     | undefined;
@@ -1464,7 +1464,7 @@ export interface ReleaseService {
   readonly hadFinished?:
     | boolean
     | undefined;
-  /** A user's deployment starts its replicas that have ended. From feature level 12. */
+  /** A user's deployment starts its replicas that have ended. */
   readonly startsEnded?:
     | boolean
     | undefined;
@@ -1473,11 +1473,7 @@ export interface ReleaseService {
     | ReleaseService_ImageVolumes
     | undefined;
   /** For a service that is built: what essaimd has found in its Dockerfile. See src/shared/dockerfile/image-paths.ts. */
-  readonly dockerfile?:
-    | ReleaseService_DockerfilePaths
-    | undefined;
-  /** Only version 0.4 uses this: the user has accepted that these slot volumes hide the files of new builds. */
-  readonly hidingPaths?: ContainerPaths | undefined;
+  readonly dockerfile?: ReleaseService_DockerfilePaths | undefined;
 }
 
 export interface ReleaseService_ImageVolumes {
@@ -1488,8 +1484,6 @@ export interface ReleaseService_ImageVolumes {
 
 export interface ReleaseService_DockerfilePaths {
   readonly volumes: readonly string[];
-  /** Only version 0.4 uses this. */
-  readonly destinations: readonly string[];
 }
 
 /** Absolute paths in a container. */
@@ -1668,7 +1662,7 @@ export interface StackVariables {
   readonly id: string;
   readonly meta: Meta | undefined;
   readonly values: { [key: string]: string };
-  /** The names that a deployer has set or removed below feature level 10. Version 0.3 asks about them. */
+  /** The names that a deployer has set or removed below feature level 10. */
   readonly changedByDeployers: readonly string[];
 }
 
@@ -1719,7 +1713,7 @@ export interface GitSource {
   readonly branches: readonly GitBranch[];
   /** The branches were listed since the address and the pattern have changed. So a further branch is a new one. */
   readonly listed: boolean;
-  /** Below feature level 10: the deployer who has chosen the branch or the files. Version 0.3 asks about them. */
+  /** Below feature level 10: the deployer who has chosen the branch or the files. */
   readonly projectDeployerId?: string | undefined;
 }
 
@@ -1817,7 +1811,7 @@ export interface TaskStatus {
   readonly isConfirmed?:
     | boolean
     | undefined;
-  /** Only in a stack with routes, from feature level 9. */
+  /** Only in a stack with routes. */
   readonly links?:
     | TaskLinks
     | undefined;
@@ -2005,11 +1999,11 @@ export interface Task {
   readonly startsAsInCompose?:
     | boolean
     | undefined;
-  /** Set if its node restarts its container. From feature level 11, and never for a job. */
+  /** Set if its node restarts its container. Never for a job. */
   readonly supervision?:
     | Supervision
     | undefined;
-  /** It replaces a task that kept failing, so it has had the fresh container. From feature level 12. */
+  /** It replaces a task that kept failing, so it has had the fresh container. */
   readonly followsCrashLoop?:
     | boolean
     | undefined;
@@ -2056,7 +2050,7 @@ export interface Task {
   readonly needsConfirmation?:
     | boolean
     | undefined;
-  /** The leader wants to move it, so its node reports a `MoveCheck`. From feature level 10. */
+  /** The leader wants to move it, so its node reports a `MoveCheck`. */
   readonly isMoveCandidate?:
     | boolean
     | undefined;
@@ -2123,13 +2117,13 @@ export interface Task_OneOff {
   readonly earlier?:
     | Task_EarlierData
     | undefined;
-  /** For `compose run --detach`: the task has a log instead of a client's streams. From feature level 11. */
+  /** For `compose run --detach`: the task has a log instead of a client's streams. */
   readonly detachment?:
     | Task_Detachment
     | undefined;
-  /** The services that should be healthy before the command starts. From feature level 11. */
+  /** The services that should be healthy before the command starts. */
   readonly awaitedServices: readonly string[];
-  /** The deployer or admin who has asked for it. Absent for the local socket. From feature level 12. */
+  /** The deployer or admin who has asked for it. Absent for the local socket. */
   readonly userName?: string | undefined;
 }
 
@@ -2624,7 +2618,7 @@ export interface FormerData {
   readonly keepAs: string;
   /** False until the new owner has reported the new data. The old data stays in place and locked for so long. */
   readonly released: boolean;
-  /** Its node has neither locked it nor lost a lease, so a container there may still serve it. From feature level 11. */
+  /** Its node has neither locked it nor lost a lease, so a container there may still serve it. */
   readonly mayBeServed?: boolean | undefined;
 }
 
@@ -2947,7 +2941,7 @@ export interface Secret {
   readonly spec:
     | SecretSpec
     | undefined;
-  /** Version 0.3 recorded the id of the deployer who created it. Only the upgrade reads this. */
+  /** Version 0.3 recorded the id of the deployer who created it. Only the restore of its backups reads this. */
   readonly author?: string | undefined;
 }
 
@@ -2963,7 +2957,7 @@ export interface Config {
   readonly spec:
     | ConfigSpec
     | undefined;
-  /** Version 0.3 recorded the id of the deployer who created it. Only the upgrade reads this. */
+  /** Version 0.3 recorded the id of the deployer who created it. Only the restore of its backups reads this. */
   readonly author?: string | undefined;
 }
 
@@ -3212,11 +3206,11 @@ export interface Cluster {
   readonly automationPaused?:
     | boolean
     | undefined;
-  /** Here they outlast their stacks, and are part of every backup. From feature level 11. */
+  /** Here they outlast their stacks, and are part of every backup. */
   readonly inherited?:
     | Cluster_Inherited
     | undefined;
-  /** Set when shutdowns end the managers' majority, until the nodes are back or overdue. From feature level 12. */
+  /** Set when shutdowns end the managers' majority, until the nodes are back or overdue. */
   readonly shutdown?: Cluster_Shutdown | undefined;
 }
 
@@ -3399,7 +3393,7 @@ export interface StoredUser {
     | undefined;
   /**
    * For the account of a stack: a revocation has stopped all that exceeded its grants, so the cluster itself starts no
-   * such task either. From feature level 12.
+   * such task either.
    */
   readonly hasRevoked?: boolean | undefined;
   readonly spec:
@@ -11134,7 +11128,6 @@ function createBaseReleaseService(): ReleaseService {
     startsEnded: undefined,
     imageVolumes: undefined,
     dockerfile: undefined,
-    hidingPaths: undefined,
   };
 }
 
@@ -11217,9 +11210,6 @@ export const ReleaseService = {
     }
     if (message.dockerfile !== undefined) {
       ReleaseService_DockerfilePaths.encode(message.dockerfile, writer.uint32(1690).fork()).ldelim();
-    }
-    if (message.hidingPaths !== undefined) {
-      ContainerPaths.encode(message.hidingPaths, writer.uint32(1698).fork()).ldelim();
     }
     return writer;
   },
@@ -11413,13 +11403,6 @@ export const ReleaseService = {
 
           message.dockerfile = ReleaseService_DockerfilePaths.decode(reader, reader.uint32());
           continue;
-        case 212:
-          if (tag !== 1698) {
-            break;
-          }
-
-          message.hidingPaths = ContainerPaths.decode(reader, reader.uint32());
-          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -11467,9 +11450,6 @@ export const ReleaseService = {
       : undefined;
     message.dockerfile = (object.dockerfile !== undefined && object.dockerfile !== null)
       ? ReleaseService_DockerfilePaths.fromPartial(object.dockerfile)
-      : undefined;
-    message.hidingPaths = (object.hidingPaths !== undefined && object.hidingPaths !== null)
-      ? ContainerPaths.fromPartial(object.hidingPaths)
       : undefined;
     return message;
   },
@@ -11532,16 +11512,13 @@ export const ReleaseService_ImageVolumes = {
 };
 
 function createBaseReleaseService_DockerfilePaths(): ReleaseService_DockerfilePaths {
-  return { volumes: [], destinations: [] };
+  return { volumes: [] };
 }
 
 export const ReleaseService_DockerfilePaths = {
   encode(message: ReleaseService_DockerfilePaths, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
     for (const v of message.volumes) {
       writer.uint32(10).string(v!);
-    }
-    for (const v of message.destinations) {
-      writer.uint32(18).string(v!);
     }
     return writer;
   },
@@ -11560,13 +11537,6 @@ export const ReleaseService_DockerfilePaths = {
 
           message.volumes.push(reader.string());
           continue;
-        case 2:
-          if (tag !== 18) {
-            break;
-          }
-
-          message.destinations.push(reader.string());
-          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -11582,7 +11552,6 @@ export const ReleaseService_DockerfilePaths = {
   fromPartial(object: DeepPartial<ReleaseService_DockerfilePaths>): ReleaseService_DockerfilePaths {
     const message = createBaseReleaseService_DockerfilePaths() as any;
     message.volumes = object.volumes?.map((e) => e) || [];
-    message.destinations = object.destinations?.map((e) => e) || [];
     return message;
   },
 };

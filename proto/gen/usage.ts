@@ -81,7 +81,6 @@ export interface TaskResponses {
    * A connection that times out is not counted at all.
    */
   readonly errors: number;
-  /** Absent from nodes of an earlier build. */
   readonly waits?:
     | RequestWaits
     | undefined;

@@ -124,4 +124,5 @@ export const ACCEPTED_CHANGES: readonly string[] = [
   // An env file other than `.env` no longer gets new names, so none needs to be reserved.
   'release-variables.Settings.Sources.Usage.Reserved is gone',
   'release-variables.Sources.Usage.Reserved is gone',
+  'release-variables.earlier[].Sources.Usage.Reserved is gone',
 ]

@@ -1,6 +1,5 @@
 /** Shows what a drain or a failure of nodes would do. */
 import type { NodeEvent, PauseForecast, TaskForecast, VolumeForecast } from '../shared/api-types/forecast.ts'
-import { failedPrecondition } from '../shared/base/errors.ts'
 import { formatSize } from '../shared/base/units.ts'
 import type { Cli } from './command.ts'
 import { addToResult } from './json-result.ts'
@@ -8,22 +7,12 @@ import { renderTable } from './output/table.ts'
 import { toTerminalLine } from './output/terminal-text.ts'
 import type { NodeObject } from './swarm-types.ts'
 
-/**
- * Returns the exit status: 1 if a task would have to wait.
- *
- * @throws failed-precondition `manager-too-old`
- */
+/** Returns the exit status: 1 if a task would have to wait. */
 export async function showForecast(cli: Cli, nodes: readonly NodeObject[], event: NodeEvent): Promise<number> {
   const [id = '', ...others] = nodes.map(({ ID }) => ID)
   const query = { event, with: others }
   const forecast = await cli.client().call('GET /nodes/{id}/forecast', { params: { id }, query })
   const { Tasks, Volumes, Pauses, KeepsMajority } = forecast
-  // Such a manager has ignored the other nodes.
-  if (Pauses === undefined && others.length > 0)
-    throw failedPrecondition(
-      'manager-too-old',
-      'the manager is too old for a forecast of several nodes; upgrade it first',
-    )
   addToResult(cli, { Forecast: forecast })
   const dependents = await Promise.all(
     nodes.map(async ({ ID, Description }) => formatDependents(Description.Hostname, await listDependents(cli, ID))),
@@ -48,8 +37,7 @@ export async function showForecast(cli: Cli, nodes: readonly NodeObject[], event
 export const formatHostnames = (nodes: readonly NodeObject[]): string =>
   nodes.map(({ Description }) => toTerminalLine(Description.Hostname)).join(', ')
 
-function formatPauses(pauses: readonly PauseForecast[] | undefined): string {
-  if (pauses === undefined) return 'Services may pause. To see which ones, upgrade the managers.\n'
+function formatPauses(pauses: readonly PauseForecast[]): string {
   if (pauses.length === 0) return 'No service would pause.\n'
   const lines = ['These services would pause:', ...pauses.map(({ Service, Effect }) => `- ${Service} ${Effect}`)]
   return lines.map((line) => `${toTerminalLine(line)}\n`).join('')

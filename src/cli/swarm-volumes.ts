@@ -56,7 +56,7 @@ export async function printSwarmVolumes(
   volumes: readonly SwarmVolume[],
   { format, quiet }: { readonly format: string | undefined; readonly quiet: boolean },
 ): Promise<void> {
-  // This asks all nodes. A manager of an earlier version does not have the route.
+  // This asks all nodes.
   const showsLosses = !quiet && (format === undefined || /^table$|json|Loses/.test(format))
   const losses = showsLosses ? await fromSwarm(() => cli.client().call('GET /volume-history/losses')) : undefined
   const rows = volumes

@@ -159,8 +159,6 @@ test("delegation is permanent, and a new stack takes the data but none of a depl
 
   const errorOf = async (script: string): Promise<string> => (await users.try('local', script)).stderr
   assert.match(await errorOf('essaim stack deploy -c ops.yml ops'), /only an admin-only stack may/)
-  const ofOldClient = await boss.call('POST /stacks/ops/releases', { Services: [], AdminOnly: true })
-  assert.match(ofOldClient.text, /no longer supported/)
 
   await users.run('local', 'essaim stack rm --detach=false ops')
   await users.run('local', 'essaim stack deploy -c ops.yml --data-from ops ops2')

@@ -1,6 +1,6 @@
 /** Converts networks between the Engine API, the node's data plane and the cluster's objects. */
 import { createdDateOf } from '../../shared/base/dates.ts'
-import { EssaimError, hasClass, hasCode, invalidArgument } from '../../shared/base/errors.ts'
+import { EssaimError, hasCode, invalidArgument } from '../../shared/base/errors.ts'
 import type {
   NetworkContainer,
   NetworkCreateRequest,
@@ -34,7 +34,7 @@ export interface SwarmNetworks {
   list(signal?: AbortSignal): Promise<readonly NetworkResource[]>
   /** Finds a network by its id, name or unique id prefix. Returns undefined when there is none. */
   get(reference: string, signal?: AbortSignal): Promise<NetworkResource | undefined>
-  /** Returns undefined while the leader runs a version that does not know this call. */
+  /** Returns undefined if the user may not see who uses the network. */
   usage(id: string, signal?: AbortSignal): Promise<NetworkUsage | undefined>
   /** Creates a network and returns its id. */
   create(request: SwarmNetworkRequest, signal?: AbortSignal): Promise<string>
@@ -62,11 +62,7 @@ export function clusterNetworks(control: NetworkControl): SwarmNetworks {
         throw thrown
       }
     },
-    usage: (id, signal) =>
-      control.getNetworkUsage({ reference: id }, signal).catch((thrown: unknown) => {
-        if (hasClass(thrown, 'not-implemented')) return undefined
-        throw thrown
-      }),
+    usage: (id, signal) => control.getNetworkUsage({ reference: id }, signal),
     create: async (request, signal) => (await control.createNetwork({ spec: toNetworkSpec(request) }, signal)).id,
     async remove(id, signal) {
       await control.removeNetwork({ reference: id, force: false }, signal)

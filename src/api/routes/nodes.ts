@@ -3,7 +3,6 @@ import type { Empty, ListRequest, NodeList, RemoveRequest, UpdateNodeRequest } f
 import type { Forecast, ForecastRequest } from '../../../proto/gen/forecast.ts'
 import type { Node } from '../../../proto/gen/objects.ts'
 import type { NodeForecast } from '../../shared/api-types/forecast.ts'
-import { failedPrecondition } from '../../shared/base/errors.ts'
 import { apiNode, toNodeSpec } from '../convert/nodes.ts'
 import { readBody } from '../fields/index.ts'
 import { checkFilterKeys, type ApiRoute, type RouteContext } from '../route.ts'
@@ -72,15 +71,10 @@ async function forecast(ctx: RouteCall<'GET /nodes/{id}/forecast'>, { control }:
   const fails = event === 'failure'
   const keepsMajority = others.length * 2 > managers.length
   const request = { nodeId, otherNodeIds: [...nodeIds].slice(1), fails, keepsMajority }
-  const { tasks, volumes, pauses, isComplete } = await control.forecastNode(request, ctx.signal)
-  if (!isComplete && nodeIds.size > 1)
-    throw failedPrecondition(
-      'manager-too-old',
-      'the leader is too old for a forecast of several nodes; upgrade it first',
-    )
+  const { tasks, volumes, pauses } = await control.forecastNode(request, ctx.signal)
   return {
     KeepsMajority: keepsMajority,
-    ...(isComplete && { Pauses: pauses.map(({ name, effect }) => ({ Service: name, Effect: effect })) }),
+    Pauses: pauses.map(({ name, effect }) => ({ Service: name, Effect: effect })),
     Tasks: tasks.map(({ name, serviceName, hostname, reason, ends }) => ({
       Name: name,
       Service: serviceName,

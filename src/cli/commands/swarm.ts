@@ -161,7 +161,7 @@ const leave: CommandSpec = {
   },
 }
 
-/** Docker and earlier versions ignore these fields, so the command reads them back. */
+/** Docker ignores these fields, so the command reads them back. */
 const OWN_SWITCHES = [
   { flag: '--image-check', option: 'imageCheck', field: 'NoImageCheck' },
   { flag: '--pressure-relief', option: 'pressureRelief', field: 'NoPressureRelief' },

@@ -88,13 +88,13 @@ export function toContainerName({ service, index }: ComposeReplica): string {
   return index === 1 ? (service.ComposeKeys?.ContainerName ?? numbered) : numbered
 }
 
-/** Returns no states on a cluster of version 0.4, which cannot stop services. @throws the errors of the route */
+/** Returns no states if the user sees no such stack. @throws the errors of the route */
 export async function readStates(cli: Cli, stack: string): Promise<readonly ServiceState[]> {
   try {
     return (await cli.client().call('GET /stacks/{name}/state', { params: { name: stack }, signal: cli.signal }))
       .Services
   } catch (error) {
-    if (hasClass(error, 'not-found', 'not-implemented')) return []
+    if (hasClass(error, 'not-found')) return []
     throw error
   }
 }

@@ -136,10 +136,8 @@ async function deploy(
   }
   const edit = (file: ComposeFile) => withScales(file, options)
   const scope = { services: names, withDependencies: options['deps'] !== false, edit, adjust }
-  // A cluster of version 0.4 has no states, and refuses the consent to start stopped services.
-  const startsStopped = states.length > 0
   const named = names.map((name) => toServiceName(project, name))
-  const status = await deployProject(cli, { ...project, scope }, { ...toDeployOptions(options), startsStopped, named })
+  const status = await deployProject(cli, { ...project, scope }, { ...toDeployOptions(options), named })
   const { Plan: plan, Release: release } = cli.result ?? {}
   if (plan?.OnlyStarts !== undefined) return { status, selected, since: beganAt }
   return { status, selected, since: plan?.Changes.length === 0 ? undefined : release?.CreatedAt }

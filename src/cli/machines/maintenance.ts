@@ -8,14 +8,12 @@ import {
   type PackageFile,
 } from '../../shared/api-types/maintenance.ts'
 import { canceled, conflict, EssaimError, invalidArgument, withSubject } from '../../shared/base/errors.ts'
-import { stackOf } from '../../shared/base/stack-labels.ts'
 import type { Cli, ExitStatus, OptionValues } from '../command.ts'
 import { confirmed } from '../confirm.ts'
 import { toTerminalLine } from '../output/terminal-text.ts'
 import { parseDuration } from '../values.ts'
 import { Flags } from '../parse/given-flags.ts'
 import { buildPackage, runsFromCheckout } from './checkout.ts'
-import { describeLostNames } from './lost-names.ts'
 import { isGiven, readSource } from './packages.ts'
 
 const POLL_MS = 1_000
@@ -56,7 +54,6 @@ export async function upgrade(cli: Cli, options: OptionValues): Promise<ExitStat
     return follow(cli, options, current, 'done')
   }
   const Timeout = timeoutOf(options)
-  await warnOfLostNames(cli)
   const Version = new Flags(options).text('version')
   const known = (await client.call('GET /swarm')).Spec.Repository
   const source = await readSource(cli, options, known)
@@ -73,19 +70,6 @@ export async function upgrade(cli: Cli, options: OptionValues): Promise<ExitStat
   }
   const started = await client.call('POST /swarm/upgrade', { body })
   return follow(cli, options, started, options['trial'] === true ? 'trial' : 'done')
-}
-
-/** @throws canceled `not-confirmed` if a user at a terminal declines */
-async function warnOfLostNames(cli: Cli): Promise<void> {
-  const client = cli.client()
-  const nodes = await client.call('GET /nodes')
-  if (!nodes.some(({ Description }) => Description.Engine?.EngineVersion?.startsWith('0.5.'))) return
-  const specs = (await client.call('GET /services')).map(({ Spec }) => Spec)
-  const networks = await client.call('GET /networks')
-  const lost = describeLostNames(specs, new Map(networks.map(({ Id, Labels }) => [Id, stackOf(Labels)])))
-  for (const line of lost) cli.stderr.write(`Warning: ${toTerminalLine(line)}\n`)
-  if (lost.length > 0 && cli.stdin.isTTY && !(await confirmed(cli, 'Upgrade in spite of this?')))
-    throw canceled('not-confirmed', 'No node was upgraded.')
 }
 
 /**

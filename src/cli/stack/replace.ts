@@ -1,7 +1,6 @@
 /** Lets a command take the place of a release that its user has left, for example with Ctrl-C. */
 import { setTimeout as delay } from 'node:timers/promises'
 import { isInProgress, type Release } from '../../shared/api-types/releases.ts'
-import { hasClass } from '../../shared/base/errors.ts'
 import { hasEngineCode } from '../client-errors.ts'
 import type { Cli } from '../command.ts'
 import { toLines } from '../output/releases.ts'
@@ -23,10 +22,7 @@ export async function replacingRelease<Result>(
     return await attempt()
   } catch (refusal) {
     if (!hasEngineCode(refusal, 'release-in-progress')) throw refusal
-    await replaceRelease(cli, stack).catch((error: unknown) => {
-      // A manager of version 0.5.0 does not have the route.
-      throw hasClass(error, 'not-found') || hasClass(error, 'not-implemented') ? refusal : error
-    })
+    await replaceRelease(cli, stack)
     return await retry()
   }
 }

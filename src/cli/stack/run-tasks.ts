@@ -17,7 +17,7 @@ export const hasEnded = ({ Run }: RunTask): boolean => Run.ExitCode !== undefine
 
 export const nameRun = (stack: string, { Run, ID }: RunTask): string => toRunName(stack, Run.Service, ID)
 
-/** Lists the runs of a stack, also those that have ended. Docker and earlier versions list none. */
+/** Lists the runs of a stack, also those that have ended. Docker lists none. */
 export async function listRuns(cli: Cli, stack: string): Promise<readonly RunTask[]> {
   const query = { runs: true, filters: { label: [`${STACK_LABEL}=${stack}`] } }
   const tasks = await cli.client().call('GET /tasks', { query })

@@ -116,7 +116,7 @@ function findFailure(action: StackAction, service: ServiceState | undefined): st
  * A failure only gets a warning, because it must not prevent the removal.
  */
 export async function stopDependents(cli: Cli, stack: string): Promise<void> {
-  // Docker and earlier versions do not have this route.
+  // Docker does not have this route.
   const state = await cli
     .client()
     .call('GET /stacks/{name}/state', { params: { name: stack } })

@@ -1,7 +1,7 @@
 /** Asks before `stack revoke` stops tasks, and waits until they have stopped. */
 import { setTimeout as delay } from 'node:timers/promises'
 import type { Excess, UserSpecJson } from '../../shared/api-types/users.ts'
-import { failedPrecondition, hasClass, unavailable } from '../../shared/base/errors.ts'
+import { failedPrecondition, unavailable } from '../../shared/base/errors.ts'
 import type { Cli } from '../command.ts'
 import { confirmed } from '../confirm.ts'
 import { toLines } from '../output/releases.ts'
@@ -15,15 +15,9 @@ interface NewGrants {
   readonly body: UserSpecJson
 }
 
-/** Lists what exceeds the new grants and has not stopped. An earlier version stops nothing, so it lists nothing. */
-export async function listExcess(cli: Cli, grants: NewGrants): Promise<readonly Excess[]> {
-  try {
-    return await cli.client().call('POST /users/{id}/plan', grants)
-  } catch (error) {
-    if (!hasClass(error, 'not-found', 'not-implemented')) throw error
-    cli.stderr.write('WARNING: the managers run an earlier version, which stops no task for a revoked grant.\n')
-    return []
-  }
+/** Lists what exceeds the new grants and has not stopped. */
+export function listExcess(cli: Cli, grants: NewGrants): Promise<readonly Excess[]> {
+  return cli.client().call('POST /users/{id}/plan', grants)
 }
 
 function describe({ Kind, Service, Tasks, Reason, RemovesContainers }: Excess): readonly string[] {

@@ -15,7 +15,7 @@ const MAX_INSPECTED = 100
 
 /**
  * Classifies a request that has ended. Returns undefined for an ordinary request.
- * @param fields `%U/%[var(txn.length)]/%ts` of the log, or '' from the process of an earlier version
+ * @param fields `%U/%[var(txn.length)]/%ts` of the log
  */
 export function classifyUpload(method: string, fields: string): UploadKind | undefined {
   const [received, announced, state = ''] = fields.split('/')

@@ -1,7 +1,7 @@
 /**
- * Keeps `Task.supervision` up to date in tasks that already exist. It changes without a new task when the cluster
- * reaches its feature level, or when a service gets a route or another restart key. The loop does the same for
- * `Task.earlier_database`, because the first task of a slot creates its database only after it was assigned.
+ * Keeps `Task.supervision` up to date in tasks that already exist. It changes without a new task when a service gets
+ * a route or another restart key. The loop does the same for `Task.earlier_database`, because the first task of a slot
+ * creates its database only after it was assigned.
  */
 import { isDeepStrictEqual } from 'node:util'
 import type { Supervision, Task } from '../../../proto/gen/objects.ts'
@@ -19,26 +19,18 @@ export function createSupervisionLoop(components: LoopComponents): LeaderLoop {
   return createKeyedLoop(components, {
     name: 'supervision',
     keyType: 'service',
-    follow(change, view, mark) {
-      for (const id of listConcerned(change, view)) mark(id)
+    follow(change, _view, mark) {
+      for (const id of listConcerned(change)) mark(id)
     },
     decide: (view, serviceId) => ({ steps: decideSupervision(view, serviceId) }),
   })
 }
 
-function listServiceIds(view: ReadView): readonly string[] {
-  return [...view.list('service')].filter(({ behavesAsInCompose }) => behavesAsInCompose).map(({ id }) => id)
-}
-
 /** Returns the ids of the services whose supervision a change may affect. */
-function listConcerned(change: Change, view: ReadView): readonly string[] {
+function listConcerned(change: Change): readonly string[] {
   if (change.kind === 'service') {
     const { object: service } = change as Change<'service'>
     return service.behavesAsInCompose === true ? [service.id] : []
-  }
-  if (change.kind === 'cluster') {
-    const { object: cluster, previous } = change as Change<'cluster'>
-    return cluster.featureLevel === previous?.featureLevel ? [] : listServiceIds(view)
   }
   if (change.kind !== 'task') return []
   const { object: task, previous } = change as Change<'task'>

@@ -1,6 +1,6 @@
 /** The leader's loop that starts moves for drains and constraints, and takes every operation through its phases. */
 import { isDeepStrictEqual } from 'node:util'
-import type { Cluster, Node, Release, Service, Task, Volume } from '../../../proto/gen/objects.ts'
+import type { Node, Release, Service, Task, Volume } from '../../../proto/gen/objects.ts'
 import type { Clock } from '../../shared/base/clock.ts'
 import type { FaultObject } from '../../shared/base/faults.ts'
 import { newClusterObjectId } from '../../shared/base/ids.ts'
@@ -164,10 +164,6 @@ function concernedVolumes(view: ReadView, { kind, object, previous }: Change): r
   if (kind === 'volume')
     return [object, ...findUnclaimedNamesakes(view, object as Volume, previous as Volume | undefined)]
   if (kind === 'node') return view.byName('volume', volumeKeys.node((object as Node).id))
-  if (kind === 'cluster')
-    return (object as Cluster).featureLevel === (previous as Cluster | undefined)?.featureLevel
-      ? []
-      : [...view.list('volume')]
   if (kind === 'release')
     return [
       ...listUpgrading(view),

@@ -38,7 +38,6 @@ export interface Conversion {
   readonly volumes: readonly string[]
   /** See `StackSpecs`. */
   readonly filledVolumes: readonly string[]
-  readonly featureLevel: number
   /**
    * Says whether git tracks the file at an absolute path, or a file below it.
    * @throws failed-precondition `git-failed`

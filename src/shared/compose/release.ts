@@ -187,7 +187,6 @@ function createConversion(
     earlier: running.earlierSpecs.map((spec) => toRunningService(spec, running)),
     volumes: running.volumes,
     filledVolumes: running.filledVolumes ?? running.volumes,
-    featureLevel: running.featureLevel,
     isTracked: input.isTracked ?? (() => true),
     findRepository: input.findRepository ?? (() => undefined),
     untracked: {

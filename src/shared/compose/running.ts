@@ -3,7 +3,6 @@ import type { Mount } from '../api-types/containers.ts'
 import type { StackSpecs } from '../api-types/releases.ts'
 import type { VariableUsage } from '../api-types/stack-variables.ts'
 import type { ContainerSpec, ServiceSpec } from '../api-types/swarm.ts'
-import { FEATURE_LEVEL } from '../base/feature-level.ts'
 import { containerOf } from './specs.ts'
 
 /** The objects have the format of the Engine API. */
@@ -16,7 +15,6 @@ export interface RunningStack {
   readonly volumes: readonly string[]
   /** See `StackSpecs`. */
   readonly filledVolumes?: readonly string[] | undefined
-  readonly featureLevel: number
   /** See `StackSpecs.WholeContexts`. */
   readonly wholeContexts?: readonly string[] | undefined
   /** All networks that the user sees. */
@@ -31,7 +29,6 @@ export const toRunningStack = ({
   EarlierSpecs,
   Volumes,
   FilledVolumes,
-  FeatureLevel = 0,
   Networks,
   WholeContexts,
   VariableUsage,
@@ -41,7 +38,6 @@ export const toRunningStack = ({
   earlierSpecs: EarlierSpecs,
   volumes: Volumes,
   filledVolumes: FilledVolumes,
-  featureLevel: FeatureLevel,
   networks: Networks,
   wholeContexts: WholeContexts,
   variableUsage: VariableUsage,
@@ -53,7 +49,6 @@ export const NOTHING_RUNS: RunningStack = {
   earlierSpecs: [],
   volumes: [],
   networks: [],
-  featureLevel: FEATURE_LEVEL,
 }
 
 export interface RunningService {

@@ -11,12 +11,12 @@ const nodes = ['m1', 'm2', 'm3'].map((id) =>
   Node.fromPartial({ id, manager: { reachability: Reachability.REACHABLE } }),
 )
 
-async function ask(query: string, response: Forecast): Promise<NodeForecast> {
+async function ask(query: string): Promise<NodeForecast> {
   const routes = nodeRoutes({
     control: {
       listNodes: () => Promise.resolve({ nodes }),
       getNode: ({ reference }) => Promise.resolve(nodes.find(({ id }) => id === reference)!),
-      forecastNode: () => Promise.resolve(response),
+      forecastNode: () => Promise.resolve(Forecast.create()),
       updateNode: () => assert.fail(),
       removeNode: () => assert.fail(),
     },
@@ -29,13 +29,6 @@ async function ask(query: string, response: Forecast): Promise<NodeForecast> {
 }
 
 test('the majority in a forecast counts all named nodes, and each only once', async () => {
-  const response = Forecast.create({ isComplete: true })
-  assert.equal((await ask('event=failure&with=m1', response)).KeepsMajority, true)
-  assert.equal((await ask('event=failure&with=m2', response)).KeepsMajority, false)
-})
-
-test('the forecast of a leader of 0.5.0 says nothing about pauses, and is refused for several nodes', async () => {
-  const response = Forecast.decode(new Uint8Array())
-  assert.equal((await ask('event=drain', response)).Pauses, undefined)
-  await assert.rejects(ask('event=drain&with=m2', response), { code: 'manager-too-old' })
+  assert.equal((await ask('event=failure&with=m1')).KeepsMajority, true)
+  assert.equal((await ask('event=failure&with=m2')).KeepsMajority, false)
 })

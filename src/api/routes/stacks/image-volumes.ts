@@ -29,7 +29,7 @@ export async function withImageVolumes(lookup: ImageConfigLookup, service: Relea
 function readDockerfile(build: BuildSpec): ReleaseService['dockerfile'] {
   try {
     const { volumes } = predictPaths(parseDockerfile(build.dockerfile), build)
-    return { volumes: toImageVolumes(volumes), destinations: [] }
+    return { volumes: toImageVolumes(volumes) }
   } catch (error) {
     if (hasClass(error, 'invalid-argument')) return undefined
     throw error

@@ -163,8 +163,6 @@ export async function toReleaseRequest(
     planDigest: sent.PlanDigest ?? '',
     timeoutMs: sent.TimeoutMs ?? 0,
   }
-  if (sent.AdminOnly === true)
-    throw badRelease('AdminOnly', '(--admin-only) is no longer supported; deploy a new stack with --data-from')
   if (sent.ApplyVariables === true) {
     if (sent.RollbackTo !== undefined || sent.Services?.some(({ Build, Shipped }) => Build ?? Shipped))
       throw badRelease('ApplyVariables', 'cannot be combined with RollbackTo, Build or Shipped')

@@ -24,7 +24,7 @@ interface VolumeCopy {
 
 /**
  * Returns an entry for each copy of a volume, and each version that it may get. The leader uses only the entries of
- * volumes that the user may mount. A copy is reported as unknown if its node fails, reaches a limit, or runs 0.5.0.
+ * volumes that the user may mount. A copy is reported as unknown if its node fails or reaches a limit.
  *
  * @param deployment undefined for a rollback, whose specs only the leader knows
  */

@@ -2,7 +2,7 @@
 import { ServiceSpec, type Service } from '../../../../proto/gen/objects.ts'
 import type { StackVersion } from '../../../../proto/gen/tags.ts'
 import { imagesIn } from '../../../shared/service-spec/lookups.ts'
-import { hasClass, ignoreClass, messageOf } from '../../../shared/base/errors.ts'
+import { hasClass, messageOf } from '../../../shared/base/errors.ts'
 import { STACK_LABEL } from '../../../shared/base/stack-labels.ts'
 import { isPlaceholder } from '../../../shared/releases/built-images.ts'
 import { tagIn } from '../../../shared/syntax/image-reference.ts'
@@ -92,9 +92,8 @@ export async function readStackImages(
   const ofStack = { filters: { label: { values: [`${STACK_LABEL}=${stack}`] } } }
   const [{ services }, reply] = await Promise.all([
     control.listServices(ofStack, signal),
-    // A leader of version 0.4 lacks this call. Services then keep the versions that they run.
-    control.getStackVersions({ reference: stack }, signal).catch(ignoreClass('not-implemented')),
+    control.getStackVersions({ reference: stack }, signal),
   ])
-  const versions = new Map(reply?.tags.map((each) => [tagIn(each.version?.reference ?? ''), each]))
+  const versions = new Map(reply.tags.map((each) => [tagIn(each.version?.reference ?? ''), each]))
   return { services, versions }
 }

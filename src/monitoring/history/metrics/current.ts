@@ -26,7 +26,7 @@ export interface ClusterView {
     readonly runningTasks: number
     readonly desiredTasks: number
   }[]
-  /** Absent if the leader runs an earlier version. */
+  /** Only with the latest measurements. */
   readonly capacity?: Capacity | undefined
   readonly warnings: readonly string[]
 }

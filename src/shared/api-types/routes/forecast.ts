@@ -48,8 +48,7 @@ export const NodeForecast = z.object({
   Tasks: z.array(TaskForecast),
   /** The volumes that the nodes own. With several nodes, their names have the form `NAME@NODE`. */
   Volumes: z.array(VolumeForecast),
-  /** Absent if a manager of 0.5.0 has made the forecast. */
-  Pauses: z.optional(z.array(PauseForecast)),
+  Pauses: z.array(PauseForecast),
 })
 export type NodeForecast = Infer<typeof NodeForecast>
 

@@ -58,8 +58,8 @@ export const StackSpecs = z.object({
   Volumes: TEXTS,
   /** Those that a complete release has used. A copy of a client's files goes only into other volumes. */
   FilledVolumes: z.optional(TEXTS),
-  /** The cluster's feature level. Versions before 0.4 do not send it. */
-  FeatureLevel: z.optional(z.int()),
+  /** The cluster's feature level. */
+  FeatureLevel: z.int(),
   /** All networks of the cluster that the user sees. */
   Networks: z.array(z.object({ Id: TEXT, Name: TEXT, Driver: TEXT })),
   /** The services whose builds need their whole contexts, because of ONBUILD. If it is absent, all do. */
@@ -193,7 +193,7 @@ export const ShippedPath = z.strictObject({
   Target: TEXT,
   /** The files are no mount of their own. Their image becomes this field of the `Seed` of the volume at `Target`. */
   Seed: z.optional(z.enum(['Image', 'CopyImage'])),
-  /** Only without `Seed`. Version 0.4.0 neither sends nor accepts it. */
+  /** Only without `Seed`. */
   Listing: z.optional(ShippedListing),
 })
 export type ShippedPath = Infer<typeof ShippedPath>
@@ -326,8 +326,6 @@ export const ReleaseRequest = z.object({
   Run: z.optional(TEXT),
   /** A stack from which the volumes of this new stack are filled. */
   DataFrom: z.optional(TEXT),
-  /** Refused if true, because delegation is permanent. Clients of version 0.4 can send it. */
-  AdminOnly: z.optional(FLAG),
   /** No stored value has chosen the client's files, variables or images. A delegated stack needs this. */
   LimitsVariables: z.optional(FLAG),
   /** The release from whose `Inputs` the client has copied `Build` and `Shipped`. A delegated stack builds none. */

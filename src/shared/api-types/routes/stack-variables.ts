@@ -27,8 +27,6 @@ export const VariableUsage = z.object({
   Ambiguous: z.optional(TEXTS),
   /** By env file: the further names that version 0.3 has given it. That version omits the field. */
   Inherited: z.optional(z.record(TEXT, TEXTS)),
-  /** Only clients of version 0.3 write and read this: the names that an earlier release has referred to. */
-  Reserved: z.optional(TEXTS),
 })
 export type VariableUsage = Infer<typeof VariableUsage>
 

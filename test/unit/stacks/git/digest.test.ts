@@ -9,6 +9,7 @@ import { dirname, join } from 'node:path'
 import { test } from 'node:test'
 import { WORK_TREE } from '../../../../src/stacks/git/project/contract.ts'
 import { readProject } from '../../../../src/stacks/git/project/read.ts'
+import { FEATURE_LEVEL } from '../../../../src/shared/base/feature-level.ts'
 
 const FILES = {
   'compose.yaml': `services:
@@ -40,7 +41,7 @@ test('a project has the same digest as in version 0.3.0', async (t) => {
     stack: 'shop',
     owner: 'shop',
     variables: { DOMAIN: 'shop.example.org' },
-    specs: { Specs: [], EarlierSpecs: [], Volumes: [], Networks: [] },
+    specs: { Specs: [], EarlierSpecs: [], Volumes: [], Networks: [], FeatureLevel: FEATURE_LEVEL },
     preview: undefined,
   })
   assert.equal(digest, 'e8c1086eb64b1c2c9f7184ab574b9acdb56cfc4c9a3f09c7dc4d8ea356b975a4')

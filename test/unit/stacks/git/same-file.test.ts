@@ -11,6 +11,7 @@ import type { StackSpecs } from '../../../../src/shared/api-types/releases.ts'
 import { hasCode } from '../../../../src/shared/base/errors.ts'
 import { WORK_TREE, type PreviewOrder } from '../../../../src/stacks/git/project/contract.ts'
 import { readProject } from '../../../../src/stacks/git/project/read.ts'
+import { FEATURE_LEVEL } from '../../../../src/shared/base/feature-level.ts'
 
 const PREVIEW: PreviewOrder = { label: 'login', domain: '*.test.org', sleepMs: 60_000, memoryBytes: 1 << 28 }
 const FILES = { 'site/Dockerfile': 'FROM base:1\n', 'app.conf': 'a\n', labels: 'tier=web\n' }
@@ -75,7 +76,7 @@ for (const preview of [undefined, PREVIEW]) {
         stack: 'shop',
         owner: 'shop',
         variables: {},
-        specs: { Specs, EarlierSpecs: Specs, Volumes: [], Networks: [] },
+        specs: { Specs, EarlierSpecs: Specs, Volumes: [], Networks: [], FeatureLevel: FEATURE_LEVEL },
         preview,
       })
       return request.Services ?? []

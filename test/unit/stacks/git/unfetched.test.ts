@@ -6,6 +6,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { WORK_TREE } from '../../../../src/stacks/git/project/contract.ts'
 import { readProject } from '../../../../src/stacks/git/project/read.ts'
+import { FEATURE_LEVEL } from '../../../../src/shared/base/feature-level.ts'
 
 const SUBMODULE = /lib is a submodule.*deploy from a complete checkout/
 const POINTER = /img\/logo.png is in Git LFS.*deploy from a complete checkout/
@@ -46,7 +47,7 @@ for (const [use, refusal, ignored = ''] of [
       stack: 'shop',
       owner: 'shop',
       variables: {},
-      specs: { Specs: [], EarlierSpecs: [], Volumes: [], Networks: [], WholeContexts: [] },
+      specs: { Specs: [], EarlierSpecs: [], Volumes: [], Networks: [], FeatureLevel: FEATURE_LEVEL, WholeContexts: [] },
       preview: undefined,
     })
     await (refusal ? assert.rejects(project, refusal) : project)

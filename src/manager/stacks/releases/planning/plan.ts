@@ -293,7 +293,7 @@ function toContent(draft: Draft, desired: DesiredStack, services: readonly Relea
   throw invalidArgument('release-too-large', `${limit}; put large values into configs, or divide the stack`)
 }
 
-/** The client has already applied the table to the effects that only it can see. Version 0.4 names no risks. */
+/** The client has already applied the table to the effects that only it can see. */
 function listClientQuestions({ questions }: DesiredStack): readonly RiskQuestion[] {
   return questions.map(({ id, risk, text }) => ({ ID: id, ...(risk !== undefined && { Risk: risk }), Text: text }))
 }

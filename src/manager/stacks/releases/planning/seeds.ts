@@ -22,7 +22,7 @@ import { isDeletedForSpace, seemsLost } from '../../images/index.ts'
 import { hasDisplacedSeeds } from '../model/commands.ts'
 import { runsOnce, seedsOf, withContainer } from '../model/specs.ts'
 import type { Draft } from './draft.ts'
-import { isFromOldClient, protectsUntracked } from './untracked.ts'
+import { lacksGitFacts, protectsUntracked } from './untracked.ts'
 
 /** A volume that gets another version of the project's files. */
 interface ChangedVolume {
@@ -108,7 +108,7 @@ export function planSeeds(
     for (const service of released) nameFiles(draft, service, changed)
     // The data of a preview is disposable.
     if (isPreview(view, stack)) continue
-    if (isFromOldClient(draft, desired)) requireNoDeletions(changed)
+    if (lacksGitFacts(draft, desired)) requireNoDeletions(changed)
     askAboutFiles(draft, changed)
     if (protectsUntracked(draft, desired)) askAboutUntrackedFiles(draft, changed)
     reportKeptFiles(draft, changed)

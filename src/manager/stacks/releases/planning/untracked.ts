@@ -25,8 +25,8 @@ function findRunningSource({ writer: { view, stack } }: Draft): Source | undefin
 /** Returns false if the running release comes straight from a repository, and so has only tracked files. */
 export const runsFromCheckout = (draft: Draft): boolean => findRunningSource(draft)?.projectJson !== undefined
 
-/** Returns true for a deployment by version 0.4.0, which does not say what git tracks or ignores. */
-export const isFromOldClient = (draft: Draft, desired: DesiredStack): boolean =>
+/** Returns true for a deployment that does not say what git tracks or ignores. */
+export const lacksGitFacts = (draft: Draft, desired: DesiredStack): boolean =>
   draft.kind === 'desired' && desired.projectJson !== undefined && readProject(desired).IsInGit === undefined
 
 function listSources(draft: Draft, desired: DesiredStack): readonly Source[] {
