@@ -406,7 +406,7 @@ export interface TaskEndpoint {
   /** `web.1.<task id>`. */
   readonly name: string;
   readonly aliases: readonly string[];
-  /** True if the task is running, healthy and not draining. Its service's names and ports then lead to it. */
+  /** True if the task is running, healthy and not withdrawing. Its service's names and ports then lead to it. */
   readonly serving: boolean;
   /** Its process runs, but is not ready. Names and ports lead to it while no task of its service is serving. */
   readonly isRunning?:

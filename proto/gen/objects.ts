@@ -1948,12 +1948,12 @@ export interface Task {
     | number
     | undefined;
   /** The task is being removed from the load balancers. It is stopped when the nodes have confirmed this. */
-  readonly draining: boolean;
-  readonly drainingSinceMs: number;
+  readonly withdrawing: boolean;
+  readonly withdrawingSinceMs: number;
   /** Earliest start of a replacement task (restart delay); 0 for no delay. */
   readonly startAfterMs: number;
-  /** The desired state after draining: SHUTDOWN if the task is replaced, REMOVE if its slot is removed. */
-  readonly drainTo: TaskState;
+  /** The desired state after the withdrawal: SHUTDOWN if the task is replaced, REMOVE if its slot is removed. */
+  readonly afterWithdrawal: TaskState;
   /** Until the task is assigned: the only node that can give it the data of its slot; "" if any node will do. */
   readonly volumeNodeId: string;
   /** The volumes that the task must find on its node. Written when it is assigned. */
@@ -14866,10 +14866,10 @@ function createBaseTask(): Task {
     logDriver: undefined,
     assignedGenericResources: [],
     jobIteration: undefined,
-    draining: false,
-    drainingSinceMs: 0,
+    withdrawing: false,
+    withdrawingSinceMs: 0,
     startAfterMs: 0,
-    drainTo: 0,
+    afterWithdrawal: 0,
     volumeNodeId: "",
     volumeIds: [],
     exclusive: false,
@@ -14954,17 +14954,17 @@ export const Task = {
     if (message.jobIteration !== undefined) {
       writer.uint32(128).int64(message.jobIteration);
     }
-    if (message.draining !== false) {
-      writer.uint32(136).bool(message.draining);
+    if (message.withdrawing !== false) {
+      writer.uint32(136).bool(message.withdrawing);
     }
-    if (message.drainingSinceMs !== 0) {
-      writer.uint32(144).int64(message.drainingSinceMs);
+    if (message.withdrawingSinceMs !== 0) {
+      writer.uint32(144).int64(message.withdrawingSinceMs);
     }
     if (message.startAfterMs !== 0) {
       writer.uint32(152).int64(message.startAfterMs);
     }
-    if (message.drainTo !== 0) {
-      writer.uint32(160).int32(message.drainTo);
+    if (message.afterWithdrawal !== 0) {
+      writer.uint32(160).int32(message.afterWithdrawal);
     }
     if (message.volumeNodeId !== "") {
       writer.uint32(170).string(message.volumeNodeId);
@@ -15186,14 +15186,14 @@ export const Task = {
             break;
           }
 
-          message.draining = reader.bool();
+          message.withdrawing = reader.bool();
           continue;
         case 18:
           if (tag !== 144) {
             break;
           }
 
-          message.drainingSinceMs = safeInteger(reader.int64() as unknown as number);
+          message.withdrawingSinceMs = safeInteger(reader.int64() as unknown as number);
           continue;
         case 19:
           if (tag !== 152) {
@@ -15207,7 +15207,7 @@ export const Task = {
             break;
           }
 
-          message.drainTo = reader.int32() as any;
+          message.afterWithdrawal = reader.int32() as any;
           continue;
         case 21:
           if (tag !== 170) {
@@ -15467,10 +15467,10 @@ export const Task = {
     message.assignedGenericResources = object.assignedGenericResources?.map((e) => GenericResource.fromPartial(e)) ||
       [];
     message.jobIteration = object.jobIteration ?? undefined;
-    message.draining = object.draining ?? false;
-    message.drainingSinceMs = object.drainingSinceMs ?? 0;
+    message.withdrawing = object.withdrawing ?? false;
+    message.withdrawingSinceMs = object.withdrawingSinceMs ?? 0;
     message.startAfterMs = object.startAfterMs ?? 0;
-    message.drainTo = object.drainTo ?? 0;
+    message.afterWithdrawal = object.afterWithdrawal ?? 0;
     message.volumeNodeId = object.volumeNodeId ?? "";
     message.volumeIds = object.volumeIds?.map((e) => e) || [];
     message.exclusive = object.exclusive ?? false;

@@ -26,7 +26,7 @@ export interface MoveCheck {
   readonly taskId: string;
   /** It has written more than temporary files, caches, bytecode and logs outside its mounts. */
   readonly hasKeptFiles: boolean;
-  /** It is draining, and no client is connected to it. */
+  /** It is withdrawing, and no client is connected to it. */
   readonly isIdle: boolean;
 }
 

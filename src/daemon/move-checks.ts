@@ -77,6 +77,6 @@ async function examine(
   if (!State.Running || layer === undefined) return []
   const isFresh = earlier !== undefined && nowMs - earlier.pathAtMs < FILES_PERIOD_MS
   const { path, pathAtMs } = isFresh ? earlier : { path: await findKeptFile(layer), pathAtMs: nowMs }
-  const isIdle = task.draining && !(await hasInboundConnection(State.Pid))
+  const isIdle = task.withdrawing && !(await hasInboundConnection(State.Pid))
   return [{ taskId: task.id, hasKeptFiles: path !== undefined, isIdle, path, pathAtMs }]
 }

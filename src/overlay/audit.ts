@@ -108,7 +108,7 @@ export class Audit {
     const key = { topic: 'firewall', subject: '' } as const
     try {
       const tables = await programmer.openFirewall()
-      if (tables.length === 0) state.withdrawNotice(key)
+      if (tables.length === 0) state.clearNotice(key)
       else
         state.notice(key, {
           code: 'firewall-drops',

@@ -35,7 +35,7 @@ const RETRY_MS = 2_000
  */
 const CONTAINER_RETRY_MS = 500
 /**
- * Maximum number of attempts for a container's namespace. Together they take 2 s, which is how long the drain of a task
+ * Maximum number of attempts for a container's namespace. Together they take 2 s, which is how long the withdrawal of a task
  * waits for a node's acknowledgement. After that, the state is acknowledged, and the next change or audit tries again.
  */
 const CONTAINER_TRIES = 5
@@ -231,7 +231,7 @@ export class ClusterProgrammer {
     const keyOf = (containerId: string): NoticeKey => ({ topic: 'programming', subject: containerId })
     const before = this.#tries
     this.#tries = new Map([...failures.keys()].map((id) => [id, (before.get(id) ?? 0) + 1]))
-    for (const id of before.keys()) if (!failures.has(id)) state.withdrawNotice(keyOf(id))
+    for (const id of before.keys()) if (!failures.has(id)) state.clearNotice(keyOf(id))
     for (const [container, error] of failures) {
       logger.warn({ error, container }, 'cannot program a container namespace')
       const name = state.sandbox(container)?.containerName ?? container
@@ -285,7 +285,7 @@ export class ClusterProgrammer {
       try {
         await ports.hold([toBinding(port)])
         state.heldMeshPorts.add(port)
-        state.withdrawNotice(keyOf(port))
+        state.clearNotice(keyOf(port))
       } catch (thrown) {
         if (!(thrown instanceof EssaimError)) throw thrown
         const message = `port ${port.publishedPort}/${port.protocol} of the mesh is not served here: ${messageOf(thrown)}`
@@ -294,7 +294,7 @@ export class ClusterProgrammer {
       }
     }
     const keys = new RecordSet<NoticeKey>(['topic', 'subject'], Array.from(desired, keyOf))
-    for (const key of state.noticeKeys('mesh')) if (!keys.has(key)) state.withdrawNotice(key)
+    for (const key of state.noticeKeys('mesh')) if (!keys.has(key)) state.clearNotice(key)
   }
 }
 

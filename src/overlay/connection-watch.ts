@@ -72,7 +72,7 @@ export class ConnectionWatch {
     for (const [containerId, sinceMs] of state.throttled) {
       if (clock.monotonicMs() - sinceMs < THROTTLE_MS && state.sandbox(containerId) !== undefined) continue
       state.throttled.delete(containerId)
-      state.withdrawNotice(parseNoticeKey(containerId))
+      state.clearNotice(parseNoticeKey(containerId))
       await cluster.programNow()
     }
   }

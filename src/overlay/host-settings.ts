@@ -67,7 +67,7 @@ export async function learnEncryption(kernel: Kernel, state: PlaneState): Promis
   try {
     await checkEncryption(kernel, state.cluster?.networks ?? [])
     state.encrypts = true
-    state.withdrawNotice(key)
+    state.clearNotice(key)
   } catch (thrown) {
     if (!hasCode(thrown, 'kernel-feature-missing')) throw thrown
     state.encrypts = false

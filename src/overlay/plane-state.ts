@@ -151,7 +151,7 @@ export class PlaneState {
   /** Forgets a sandbox. The caller removes its file. */
   dropSandbox(containerId: string): void {
     this.#sandboxes.delete(containerId)
-    this.withdrawNotice({ topic: 'ports', subject: containerId })
+    this.clearNotice({ topic: 'ports', subject: containerId })
     this.#names = undefined
   }
 
@@ -260,7 +260,7 @@ export class PlaneState {
     this.#notices.add({ ...key, notice })
   }
 
-  withdrawNotice(key: NoticeKey): void {
+  clearNotice(key: NoticeKey): void {
     this.#notices.delete(key)
   }
 

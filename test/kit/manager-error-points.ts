@@ -31,7 +31,7 @@ export const MANAGER_ERROR_POINTS = {
     'task.serviceId',
     `listener of the ${ORCHESTRATOR}`,
   ),
-  'draining a task': at('orchestrator/drain.ts', 'decideDrain', 'input.task.serviceId', 'drain loop'),
+  'withdrawing a task': at('orchestrator/withdrawal.ts', 'decideWithdrawal', 'input.task.serviceId', 'withdrawal loop'),
   'reaping a task': at('orchestrator/reaper.ts', 'decideTask', 'task.serviceId', 'task-reaper loop'),
   "the reaper's listener": at(
     'orchestrator/reaper.ts',

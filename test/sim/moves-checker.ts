@@ -19,7 +19,7 @@ interface SlotHistory {
 }
 
 const isActive = (task: Task): boolean =>
-  task.desiredState <= TaskState.RUNNING && !task.draining && (task.status?.state ?? 0) <= TaskState.RUNNING
+  task.desiredState <= TaskState.RUNNING && !task.withdrawing && (task.status?.state ?? 0) <= TaskState.RUNNING
 
 export class MovesChecker {
   readonly violations = new Set<string>()
@@ -69,7 +69,9 @@ export class MovesChecker {
   }
 
   #record(key: string, tasks: readonly Task[], isReady: (task: Task) => boolean, nowMs: number): void {
-    if (tasks.every(({ desiredState, drainTo }) => [desiredState, drainTo].includes(TaskState.REMOVE))) {
+    if (
+      tasks.every(({ desiredState, afterWithdrawal }) => [desiredState, afterWithdrawal].includes(TaskState.REMOVE))
+    ) {
       this.#slots.delete(key)
       return
     }

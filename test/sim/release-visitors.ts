@@ -80,7 +80,7 @@ export class VisitedSite {
 
   #followTasks(): void {
     const { id = '' } = this.#scene.service('shop_web') ?? {}
-    const activeTasks = this.#scene.tasks('shop_web').filter(({ draining }) => !draining)
+    const activeTasks = this.#scene.tasks('shop_web').filter(({ withdrawing }) => !withdrawing)
     const running = this.#scene.running('shop_web')
     for (const start of running.filter(({ taskId }) => !this.#servers.has(taskId)))
       this.#servers.set(start.taskId, { ...start, addedAtMs: this.#nowMs, responses: 0, open: new Set() })

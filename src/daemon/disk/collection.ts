@@ -133,7 +133,7 @@ export class DiskCollection implements DiskCleanup {
       try {
         const mustSuffice = need.isExact && offer.source.measure !== undefined
         if (mustSuffice && (await this.#measureOffers(offers.slice(at), need)) < lack.bytes) return
-        await this.#deletions.run(offer.id, () => this.#drain(offer, need))
+        await this.#deletions.run(offer.id, () => this.#deleteFrom(offer, need))
       } catch (error) {
         this.#parts.logger.warn({ class: offer.dataClass, reason: messageOf(error) }, 'cannot free disk space')
       }
@@ -162,7 +162,7 @@ export class DiskCollection implements DiskCleanup {
     return bytes
   }
 
-  async #drain({ dataClass, source }: Offer, need: SpaceNeed): Promise<void> {
+  async #deleteFrom({ dataClass, source }: Offer, need: SpaceNeed): Promise<void> {
     const { settle, alert, logger } = this.#parts
     for (let shortage = this.#describe(need); shortage.lack !== NO_LACK; shortage = this.#describe(need)) {
       const deleted = await source.deleteOne(shortage)

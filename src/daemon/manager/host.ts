@@ -361,16 +361,16 @@ export class ManagerHost {
       return
     }
     this.#fail(error)
-    this.#withdraw()
+    this.#stopInBackground()
   }
 
   #onRemoved(): void {
     this.#components.logger.info({}, 'this manager was removed from the raft group')
     this.#components.board.update({ phase: ManagerPhase.REMOVED, leader: false })
-    this.#withdraw()
+    this.#stopInBackground()
   }
 
-  #withdraw(): void {
+  #stopInBackground(): void {
     const running = this.#running
     if (!running) return
     this.#running = undefined

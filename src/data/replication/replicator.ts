@@ -134,7 +134,7 @@ export class Replicator {
   /**
    * Renews the leases if a volume's assignment differs from the known record. Call this when an assignment changes.
    *
-   * @param volume undefined if the assignment was withdrawn
+   * @param volume undefined if the assignment was removed
    */
   assigned(volumeId: string, volume: Volume | undefined): void {
     const member = this.#session?.holdings.get(volumeId)?.member

@@ -141,8 +141,8 @@ class Measurements {
 
   loadOf(serviceId: string, tasks: readonly Task[]): Load {
     const load = { requests: 0, concurrency: 0, cpu: 0, memory: 0, unmeasured: 0, ...this.#traffic.get(serviceId) }
-    for (const { id, nodeId, status, draining } of tasks) {
-      if (status?.state !== TaskState.RUNNING || draining) continue
+    for (const { id, nodeId, status, withdrawing } of tasks) {
+      if (status?.state !== TaskState.RUNNING || withdrawing) continue
       const usage = this.#tasks.get(`${nodeId}/${id}`)
       if (usage === undefined) load.unmeasured += 1
       load.cpu += usage?.cpus ?? 0

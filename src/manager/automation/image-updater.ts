@@ -142,8 +142,8 @@ function rolledBack(image: string): string {
   return `${image} was rolled back; waiting for a newer image`
 }
 
-function isRemoved({ desiredState, draining }: Task): boolean {
-  return desiredState === TaskState.REMOVE || draining
+function isRemoved({ desiredState, withdrawing }: Task): boolean {
+  return desiredState === TaskState.REMOVE || withdrawing
 }
 
 function withImage(service: Service, image: string, specVersion: number): Service {

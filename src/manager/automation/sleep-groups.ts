@@ -26,11 +26,11 @@ export interface SleepGroup {
 const WAIT_LIMIT_MS = 40_000
 
 /**
- * A failed task counts as started, so nothing waits for it. The tasks from before the sleep are all being drained or
+ * A failed task counts as started, so nothing waits for it. The tasks from before the sleep are all being withdrawn or
  * removed.
  */
 function hasStarted(task: Task): boolean {
-  if (task.draining || task.desiredState === TaskState.REMOVE) return false
+  if (task.withdrawing || task.desiredState === TaskState.REMOVE) return false
   return stateOf(task) >= TaskState.RUNNING || findFailedRun(task) !== undefined
 }
 

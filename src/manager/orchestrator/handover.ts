@@ -1,4 +1,4 @@
-/** Begins the `Handover` of a task that routes need. The drain loop takes it through the further phases. */
+/** Begins the `Handover` of a task that routes need. The withdrawal loop takes it through the further phases. */
 import { HandoverPhase, TaskState, type Handover, type Service, type Task } from '../../../proto/gen/objects.ts'
 import type { ReadView } from '../store/index.ts'
 import { findLinks, listDependentRoutes } from '../task-rules/route-needs.ts'
@@ -36,7 +36,7 @@ export function withJoining(view: ReadView, task: Task): Task {
   }
 }
 
-/** Returns the handover of a task that begins to drain, or undefined if no route needs it. */
+/** Returns the handover of a task that is being withdrawn, or undefined if no route needs it. */
 export function planLeaving(view: ReadView, task: Task, to: TaskState): Handover | undefined {
   const service = view.get('service', task.serviceId)
   const { routeServiceIds } = findDemand(view, service)

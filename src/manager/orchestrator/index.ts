@@ -4,7 +4,7 @@
  * They need no state besides the store, so a new leader can continue at any time. A slot never has two tasks that are
  * both meant to stay. A task that receives connections leaves the load balancers before it is stopped.
  *
- * They create tasks in state NEW, set `desiredState` and `draining`, and set the states REJECTED and ORPHANED. They
+ * They create tasks in state NEW, set `desiredState` and `withdrawing`, and set the states REJECTED and ORPHANED. They
  * also write the update status of a service, and its spec in an automatic rollback or a change of containment.
  *
  * Other parts change the remaining states. The allocator moves tasks from NEW to PENDING, and the scheduler from
@@ -18,7 +18,7 @@
 import type { LeaderLoop } from '../store/index.ts'
 import { createReservationEnforcer } from './reservation-enforcer.ts'
 import { ContainmentLoop } from './containment.ts'
-import { createDrainLoop, type DrainTracker } from './drain.ts'
+import { createWithdrawalLoop, type ProgrammingTracker } from './withdrawal.ts'
 import { createGlobalJobOrchestrator, createReplicatedJobOrchestrator } from './job.ts'
 import { createGlobalOrchestrator } from './global.ts'
 import { MoveLoop } from './move-loop.ts'
@@ -29,7 +29,7 @@ import type { ClusterUsage } from '../loop/usage.ts'
 import { createSupervisionLoop } from './supervision-loop.ts'
 
 export interface OrchestrationComponents extends LoopComponents {
-  readonly programmed: DrainTracker
+  readonly programmed: ProgrammingTracker
   /** Without it, no task moves by itself. */
   readonly usage?: ClusterUsage
 }
@@ -43,7 +43,7 @@ export function createOrchestration(components: OrchestrationComponents): readon
     createReplicatedJobOrchestrator(components),
     createGlobalJobOrchestrator(components),
     ...(usage ? [new MoveLoop({ ...components, usage })] : []),
-    createDrainLoop(components),
+    createWithdrawalLoop(components),
     createSupervisionLoop(components),
     createReservationEnforcer(components),
     new ContainmentLoop(components),

@@ -213,11 +213,11 @@ export class MoveLoop extends RoundLoop {
     }
   }
 
-  /** A task that is draining keeps its mark, because its node must report when it is idle. */
+  /** A task that is withdrawing keeps its mark, because its node must report when it is idle. */
   #markCandidates(view: WriteView, wanted: ReadonlySet<string>): void {
     const changed = [...wanted.symmetricDifference(this.#candidates)]
       .flatMap((id) => view.get('task', id) ?? [])
-      .filter((task) => !task.draining || task.desiredState > TaskState.COMPLETE)
+      .filter((task) => !task.withdrawing || task.desiredState > TaskState.COMPLETE)
       .slice(0, MAX_STEPS)
     for (const task of changed) view.update('task', { ...task, isMoveCandidate: wanted.has(task.id) || undefined })
     if (changed.length > 0) this.wakeWithin(CHECK_MS)

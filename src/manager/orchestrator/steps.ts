@@ -36,9 +36,9 @@ export type StoreStep =
   | { readonly type: 'desire'; readonly taskId: string; readonly state: TaskState }
   /** Stops a task that its node cannot start. That uses up no restart attempt. */
   | { readonly type: 'displace'; readonly taskId: string }
-  /** Removes the task from the load balancers. The drain loop later sets the desired state `to`. */
-  | { readonly type: 'drain'; readonly taskId: string; readonly to: TaskState; readonly nowMs: number }
-  /** Stops the task's process, and keeps the task. If it receives connections, the drain loop completes this step. */
+  /** Removes the task from the load balancers. The withdrawal loop later sets the desired state `to`. */
+  | { readonly type: 'withdraw'; readonly taskId: string; readonly to: TaskState; readonly nowMs: number }
+  /** Stops the task's process, and keeps the task. If it receives connections, the withdrawal loop completes this step. */
   | { readonly type: 'halt'; readonly taskId: string; readonly order: StopOrder; readonly nowMs: number }
   /** Begins the next phase of the task's handover, or ends it. */
   | { readonly type: 'handover'; readonly taskId: string; readonly handover: Handover | undefined }
@@ -95,7 +95,7 @@ const EXECUTORS: Executors = {
   halt(view, { taskId, order, nowMs }) {
     changeTask(view, taskId, (task) => ({
       ...withStopOrder(task, order),
-      ...(isServing(task) ? { drainingSinceMs: nowMs } : { desiredState: TaskState.READY }),
+      ...(isServing(task) ? { withdrawingSinceMs: nowMs } : { desiredState: TaskState.READY }),
       // The routes that need the task hold their requests, as they do while it is replaced.
       handover: order.isRestart && isServing(task) ? planLeaving(view, task, TaskState.SHUTDOWN) : undefined,
     }))
@@ -106,13 +106,13 @@ const EXECUTORS: Executors = {
       isDisplaced: true,
     }))
   },
-  drain(view, { taskId, to, nowMs }) {
+  withdraw(view, { taskId, to, nowMs }) {
     changeTask(view, taskId, (task) => ({
       ...task,
-      draining: true,
-      drainTo: to,
-      drainingSinceMs: task.draining ? task.drainingSinceMs : nowMs,
-      handover: task.draining ? task.handover : planLeaving(view, task, to),
+      withdrawing: true,
+      afterWithdrawal: to,
+      withdrawingSinceMs: task.withdrawing ? task.withdrawingSinceMs : nowMs,
+      handover: task.withdrawing ? task.handover : planLeaving(view, task, to),
     }))
   },
   handover(view, { taskId, handover }) {
@@ -178,9 +178,9 @@ export function applySteps(view: WriteView, steps: readonly StoreStep[]): void {
   for (const step of steps) (EXECUTORS[step.type] as (view: WriteView, step: StoreStep) => void)(view, step)
 }
 
-/** Returns the step that stops a task. A task that may receive connections is drained first. */
+/** Returns the step that stops a task. A task that may receive connections is withdrawn first. */
 export function stopStep(task: Task, to: TaskState, nowMs: number): StoreStep {
   return isServing(task)
-    ? { type: 'drain', taskId: task.id, to, nowMs }
+    ? { type: 'withdraw', taskId: task.id, to, nowMs }
     : { type: 'desire', taskId: task.id, state: to }
 }

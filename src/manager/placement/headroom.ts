@@ -51,9 +51,9 @@ export function computeBalance(view: ReadView, node: Node, samples: SamplesByNod
   return { node, capacity, headroom, available, tasks }
 }
 
-function needsMemory({ spec, status, desiredState, draining, stop }: Task): boolean {
+function needsMemory({ spec, status, desiredState, withdrawing, stop }: Task): boolean {
   const hasEnded = (status?.state ?? TaskState.NEW) > TaskState.RUNNING
-  const isStopping = desiredState > TaskState.COMPLETE || draining || stop !== undefined
+  const isStopping = desiredState > TaskState.COMPLETE || withdrawing || stop !== undefined
   return spec?.runtime?.$case === 'container' && !hasEnded && !isStopping
 }
 

@@ -48,7 +48,7 @@ export function refusalOfAll(view: ReadView, tasks: readonly Task[], node: Node)
   for (const task of tasks) {
     const refusal = refusalAmong(placed, task, node, toClusterFacts(view))
     if (refusal !== undefined) return refusal
-    placed.push({ ...task, draining: false, status: TaskStatus.fromPartial({ state: TaskState.ASSIGNED }) })
+    placed.push({ ...task, withdrawing: false, status: TaskStatus.fromPartial({ state: TaskState.ASSIGNED }) })
   }
   return undefined
 }
@@ -78,9 +78,9 @@ export function refusalAmong(
   return checks[firstRefusal(checks, toRoom(node, staying), ofService, isBound)]
 }
 
-function holdsRoom({ status, desiredState, draining }: Task): boolean {
+function holdsRoom({ status, desiredState, withdrawing }: Task): boolean {
   const state = status?.state ?? TaskState.NEW
-  return state >= TaskState.ASSIGNED && state <= TaskState.RUNNING && desiredState <= TaskState.COMPLETE && !draining
+  return state >= TaskState.ASSIGNED && state <= TaskState.RUNNING && desiredState <= TaskState.COMPLETE && !withdrawing
 }
 
 /**

@@ -84,10 +84,10 @@ export function stopExceedingService(view: WriteView, service: Service, user = '
 
 /** Ends a task whose service fits the grants. Its slot gets another task, whatever the restart policy says. */
 export function replaceExceedingTask(view: WriteView, task: Task): void {
-  const isRemoved = (task.draining ? task.drainTo : task.desiredState) === TaskState.REMOVE
+  const isRemoved = (task.withdrawing ? task.afterWithdrawal : task.desiredState) === TaskState.REMOVE
   view.update('task', {
     ...withDesiredState(task, isRemoved ? TaskState.REMOVE : TaskState.SHUTDOWN, view),
-    draining: false,
+    withdrawing: false,
     handover: undefined,
     stop: task.stop && { ...task.stop, timeoutSeconds: REVOKED_GRACE_SECONDS },
     stopTimeoutSeconds: REVOKED_GRACE_SECONDS,

@@ -86,7 +86,7 @@ function isKillExcused(task: Task): boolean {
 
 /** Returns true if the task is meant to run, now or later. Tasks of jobs have the desired state COMPLETE. */
 export function shouldRun(task: Task): boolean {
-  return task.desiredState <= TaskState.COMPLETE && !task.draining
+  return task.desiredState <= TaskState.COMPLETE && !task.withdrawing
 }
 
 /** Returns true if the task may have processes on a node: it was assigned and is not reported as ended. */
@@ -104,7 +104,7 @@ export function isStuck(task: Task): boolean {
   return isUnplaced(task) && (task.status?.error ?? '') !== ''
 }
 
-/** Returns true if other nodes may send connections to the task. It must then be drained before it stops. */
+/** Returns true if other nodes may send connections to the task. It must then be withdrawn before it stops. */
 export function isServing(task: Task): boolean {
   if (!hasProcess(task.status)) return false
   return task.networks.length > 0 || (task.endpoint?.ports.length ?? 0) > 0

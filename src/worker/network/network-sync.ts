@@ -23,7 +23,7 @@ export type ClusterPlane = Pick<NetworkPlane, 'applyCluster' | 'hasFailed' | 'on
 const PAUSE_PER_ENDPOINT_MS = 0.5
 /** The data plane merges changes for this long by itself. */
 const SHORTEST_PAUSE_MS = 50
-/** Well below the 2 s for which the drain of a task waits for this node. */
+/** Well below the 2 s for which the withdrawal of a task waits for this node. */
 const LONGEST_PAUSE_MS = 500
 
 interface Outstanding {

@@ -42,7 +42,7 @@ export interface ReplicaComponents {
   hasManager(): boolean
   /** Resolves with true if the process has ended by itself, and no restart is planned so far. */
   hasExited(): Promise<boolean>
-  /** Puts the order into the task's status immediately, or withdraws it. Resolves when that is on the disk. */
+  /** Puts the order into the task's status immediately, or takes it back. Resolves when that is on the disk. */
   publish(order: LocalOrder | undefined): Promise<void>
   /** Tells the runner that `isStopped` may have changed. */
   reconsider(): void

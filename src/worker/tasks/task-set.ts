@@ -59,12 +59,12 @@ export class TaskSet {
     } catch (error) {
       this.#unapplied.set(task.id, { task, kept: status })
       this.#bulkhead.fail({ type: 'task', id: task.id }, error)
-      if (task.desiredState === TaskState.REMOVE) this.#withdraw(task.id)
+      if (task.desiredState === TaskState.REMOVE) this.#forceRemoval(task.id)
     }
   }
 
   /** Ends a removed task without its runner's help. Otherwise a bug would keep its container running for ever. */
-  #withdraw(taskId: string): void {
+  #forceRemoval(taskId: string): void {
     if (this.#removals.has(taskId)) return
     const runner = this.#runners.get(taskId)
     this.#runners.delete(taskId)

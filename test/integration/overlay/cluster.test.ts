@@ -141,7 +141,7 @@ class Cluster {
     await this.program()
   }
 
-  /** Removes a task without draining it. */
+  /** Removes a task without withdrawing it. */
   async die(id: string): Promise<void> {
     const task = this.tasks.get(id)!
     this.tasks.delete(id)

@@ -181,7 +181,7 @@ export class World {
         this.alias(task.id).padEnd(12),
         (task.nodeId || '-').padEnd(4),
         `${nameOfState(task.status?.state ?? 0)} (desired ${nameOfState(task.desiredState)})`,
-        ...(task.draining && task.desiredState <= TaskState.RUNNING ? ['draining'] : []),
+        ...(task.withdrawing && task.desiredState <= TaskState.RUNNING ? ['withdrawing'] : []),
         ...(task.status?.error ? [`"${task.status.error}"`] : []),
       ].join(' ')
     const collator = new Intl.Collator('en', { numeric: true })
@@ -334,7 +334,7 @@ function* taskEvents(task: Task, previous: Task | undefined): Generator<string, 
     yield `is made, to be ${nameOfState(task.desiredState)}${task.startAfterMs > 0 ? ` from ${String((task.startAfterMs - START_MS) / 1000)}s` : ''}`
     return
   }
-  if (task.draining && !previous.draining) yield `drains, then ${nameOfState(task.drainTo)}`
+  if (task.withdrawing && !previous.withdrawing) yield `withdraws, then ${nameOfState(task.afterWithdrawal)}`
   if (task.desiredState !== previous.desiredState) yield `is told to be ${nameOfState(task.desiredState)}`
   const before = previous.status?.state ?? 0
   if (

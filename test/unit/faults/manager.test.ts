@@ -14,7 +14,7 @@ type PointName = keyof typeof MANAGER_ERROR_POINTS
 const POINTS = Object.entries(MANAGER_ERROR_POINTS) as [PointName, ManagerErrorPoint][]
 
 /** These parts work only on tasks that end. */
-const AT_THE_END: readonly PointName[] = ['draining a task', 'reaping a task']
+const AT_THE_END: readonly PointName[] = ['withdrawing a task', 'reaping a task']
 
 /** Returns what the nodes have of the stack `victim`, as one line for each node and item. */
 function listVictimItems(scene: FaultScene): readonly string[] {

@@ -37,7 +37,7 @@ function toNeed(view: ReadView, serviceId: string): Need {
   const activeTasks = running.filter(({ desiredState }) => desiredState === TaskState.RUNNING)
   return {
     serviceId,
-    isServing: activeTasks.some(({ draining, handover }) => !draining && handover === undefined),
+    isServing: activeTasks.some(({ withdrawing, handover }) => !withdrawing && handover === undefined),
     isPausing: running.some(isPausing),
     finishingTaskIds: activeTasks.filter(isStopping).map(({ id }) => id),
   }

@@ -95,7 +95,7 @@ export function concernsAgent(before: Task, after: Task): boolean {
   return (
     before.desiredState !== after.desiredState ||
     before.annotations?.name !== after.annotations?.name ||
-    before.draining !== after.draining ||
+    before.withdrawing !== after.withdrawing ||
     before.addressesWithheld !== after.addressesWithheld ||
     before.stop?.id !== after.stop?.id ||
     before.stopTimeoutSeconds !== after.stopTimeoutSeconds ||
@@ -156,7 +156,7 @@ export function toEndpoint(
   const attachment = task.networks.find((candidate) => candidate.networkId === networkId)
   const address = attachment?.addresses[0]
   if (attachment === undefined || address === undefined) return undefined
-  const isReplaced = task.stop?.isRestart ?? (task.draining && task.drainTo === TaskState.SHUTDOWN)
+  const isReplaced = task.stop?.isRestart ?? (task.withdrawing && task.afterWithdrawal === TaskState.SHUTDOWN)
   return {
     taskId: task.id,
     networkId,
@@ -182,7 +182,7 @@ function describeReadiness(
   ingress: boolean,
 ): Pick<TaskEndpoint, 'serving' | 'isRunning' | 'isRestarting' | 'isLastResort'> {
   const mayStart = task.desiredState === TaskState.RUNNING || task.desiredState === TaskState.COMPLETE
-  const isLeaving = task.draining || task.stop !== undefined
+  const isLeaving = task.withdrawing || task.stop !== undefined
   // The requests that are still running may have to open connections to it.
   const isStillNeeded = !ingress && task.handover?.phase === HandoverPhase.PAUSING
   if (!mayStart || (isLeaving && !isStillNeeded)) return { serving: false }

@@ -387,7 +387,7 @@ export class LeaderHub implements ProgrammedTracker {
 
   /**
    * Waits for every node that is not known to be down, even a node that is changing managers or whose manager is
-   * silent. Such a node still balances connections by its last assignments, so it may send some to a draining task.
+   * silent. Such a node still balances connections by its last assignments, so it may send some to a withdrawing task.
    */
   allProgrammedSince(storeIndex: number): boolean {
     for (const relay of this.#relays) {

@@ -126,8 +126,8 @@ function listEnds(input: SlotInput, { fit, failed, lost, needless, evicted }: Ro
 
 function decideEmpty({ tasks, isDirty, job }: SlotInput): SlotDecision {
   // A supervised task that a drain has stopped keeps its slot, because `restart: "no"` forbids a second run.
-  const keepsSlot = ({ draining, drainTo, supervision }: Task): boolean =>
-    !draining || (supervision !== undefined && drainTo === TaskState.SHUTDOWN)
+  const keepsSlot = ({ withdrawing, afterWithdrawal, supervision }: Task): boolean =>
+    !withdrawing || (supervision !== undefined && afterWithdrawal === TaskState.SHUTDOWN)
   const [newest] = tasks.filter((task) => task.desiredState < TaskState.REMOVE && keepsSlot(task)).sort(newestFirst)
   // After a rollback, the newest task may be one that has never taken over.
   const last = findRevivable(tasks) ?? newest

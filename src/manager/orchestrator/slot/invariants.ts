@@ -33,7 +33,7 @@ export function assertInvariants(input: SlotInput, steps: readonly StoreStep[]):
 }
 
 function stops(step: StoreStep, { id }: Task): boolean {
-  return (step.type === 'desire' || step.type === 'drain' || step.type === 'displace') && step.taskId === id
+  return (step.type === 'desire' || step.type === 'withdraw' || step.type === 'displace') && step.taskId === id
 }
 
 function mayRunNow(task: Task, input: SlotInput): boolean {

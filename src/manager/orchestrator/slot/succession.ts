@@ -112,8 +112,8 @@ function decideStart(input: SlotInput, kept: Task): Progress {
   const { tasks, nowMs } = input
   if (kept.desiredState !== TaskState.READY || !mayStart(kept, input)) return { steps: [] }
   if (kept.startAfterMs > nowMs) return { steps: [], wakeAtMs: kept.startAfterMs }
-  const mayBeWithdrawn = isUnplaced(kept) && tasks.some((task) => mayReturn(task, input))
-  if (mayBeWithdrawn) return { steps: [] }
+  const mayBecomeNeedless = isUnplaced(kept) && tasks.some((task) => mayReturn(task, input))
+  if (mayBecomeNeedless) return { steps: [] }
   const inTheWay = startsFirst(kept, input) ? [] : tasks.filter((task) => task !== kept && isInTheWay(task, input))
   if (inTheWay.length === 0) return { steps: [toStart(kept, input)] }
   return { steps: [], wakeAtMs: Math.max(...inTheWay.map((task) => findExitDeadlineMs(task, input))) }

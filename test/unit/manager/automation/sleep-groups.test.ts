@@ -15,7 +15,7 @@ test('a request does not take the task of a database that is falling asleep for 
   await store.update((view) => {
     const isStarting = (): boolean => findSleepGroups(view, ids, demand).get(site.id)!.isStarting
     assert.equal(isStarting(), false)
-    for (const task of [...view.list('task')]) view.update('task', { ...task, draining: true })
+    for (const task of [...view.list('task')]) view.update('task', { ...task, withdrawing: true })
     assert.equal(isStarting(), true)
   })
 })

@@ -249,27 +249,32 @@ test('a change on a network reaches the nodes that are on it, and only those', a
   assert.deepEqual(news(off), [])
 })
 
-test("draining or stopping tasks do not serve, and a dead node's endpoints are removed until it returns", async () => {
+test("withdrawing or stopping tasks do not serve, and a dead node's endpoints are removed until it returns", async () => {
   const { board, write, news } = await setUp()
   const feed = board.open('w1')
   const running = { status: { state: TaskState.RUNNING } }
   await write((view) => {
     view.create('task', onNetwork('near', 'w1', 'net1', running))
-    view.create('task', onNetwork('drained', 'w2', 'net1', running))
+    view.create('task', onNetwork('withdrawn', 'w2', 'net1', running))
     view.create('task', onNetwork('stopping', 'w2', 'net1', running))
     view.create('task', onNetwork('dead', 'w3', 'net1', running))
   })
   news(feed)
   await write((view) => {
-    const drained = view.get('task', 'drained')
+    const withdrawn = view.get('task', 'withdrawn')
     const stopping = view.get('task', 'stopping')
     const node = view.get('node', 'w3')
-    if (drained !== undefined) view.update('task', { ...drained, draining: true })
+    if (withdrawn !== undefined) view.update('task', { ...withdrawn, withdrawing: true })
     if (stopping !== undefined) view.update('task', { ...stopping, desiredState: TaskState.SHUTDOWN })
     if (node !== undefined)
       view.update('node', { ...node, status: { state: NodeState.DOWN, message: '', address: '', restartGraceMs: 0 } })
   })
-  assert.deepEqual(news(feed), ['+endpoint drained/net1', '+endpoint stopping/net1', '-endpoint dead/net1', '-peer w3'])
+  assert.deepEqual(news(feed), [
+    '+endpoint stopping/net1',
+    '+endpoint withdrawn/net1',
+    '-endpoint dead/net1',
+    '-peer w3',
+  ])
   await write((view) => {
     const node = view.get('node', 'w3')
     if (node !== undefined)

@@ -478,7 +478,7 @@ async function setHeartbeat(group: Group, seconds: number): Promise<void> {
   await settle()
 }
 
-test('a drain waits until every node with a session has programmed what concerns it, on all managers', async () => {
+test('a withdrawal waits until every node with a session has programmed what concerns it, on all managers', async () => {
   const group = await setUp(2)
   const sessions = [
     connect(group.managers[0], 'w1'),
@@ -507,7 +507,7 @@ test('a drain waits until every node with a session has programmed what concerns
   await group.close()
 })
 
-test('a drain waits for a node that changes managers, and for none that is down', async () => {
+test('a withdrawal waits for a node that changes managers, and for none that is down', async () => {
   const group = await setUp(2)
   const held = [
     connect(group.managers[0], 'w1'),
@@ -538,7 +538,7 @@ test('a drain waits for a node that changes managers, and for none that is down'
   await group.close()
 })
 
-test('a drain waits for the nodes of a manager that is silent', async () => {
+test('a withdrawal waits for the nodes of a manager that is silent', async () => {
   const group = await setUp(2)
   const held = ['w1', 'w3', 'w4', 'w5'].map((id) => connect(group.managers[0], id))
   const lost = connect(group.managers[1], 'w2')

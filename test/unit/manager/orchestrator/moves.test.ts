@@ -110,7 +110,7 @@ for (const cause of ['memory', 'rebalance'] as const) {
       assert.ok(await cluster.clock.runUntil(() => cluster.homes('web').length === 3, HOUR_MS))
       await cluster.clock.run(4 * MINUTE_MS)
       const old = () => cluster.view.get('task', cluster.moves[0]!.predecessor!.taskId)!
-      assert.deepEqual([old().draining, old().status?.state], [true, TaskState.RUNNING])
+      assert.deepEqual([old().withdrawing, old().status?.state], [true, TaskState.RUNNING])
       if (end === 'its last request') cluster.withRequests.clear()
       if (end === 'a drain') await setSpec(cluster, 'n1', { availability: NodeAvailability.DRAIN })
       await cluster.clock.run(end === 'five minutes' ? 65_000 : 5_000)

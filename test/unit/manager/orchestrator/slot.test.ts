@@ -295,7 +295,7 @@ const cases: readonly Case[] = [
     wakeInMs: 299_000,
   },
   {
-    name: 'a replacement that was placed on the node that has returned is withdrawn',
+    name: 'a replacement that was placed on the node that has returned is removed',
     tasks: [task('a', RUNNING), placedReplacement('n1')],
     steps: ['b → REMOVE'],
   },
@@ -389,10 +389,10 @@ const cases: readonly Case[] = [
     steps: ['new READY'],
   },
   {
-    name: 'the task of a drained node stops when its replacement is ready, and is drained first if it serves',
+    name: 'the task of a drained node stops when its replacement is ready, and is withdrawn first if it serves',
     tasks: [task('a', RUNNING, served), task('b', READY, { nodeId: 'n2', desiredState: READY, ...newer })],
     nodes: [node('n1', { drained: true }), node('n2')],
-    steps: ['a drains to SHUTDOWN'],
+    steps: ['a withdraws to SHUTDOWN'],
     wakeInMs: 299_000,
   },
   {
@@ -579,7 +579,7 @@ const cases: readonly Case[] = [
     tasks: [task('a', RUNNING, publishing), refused(PORT_IN_USE, publishing)],
     dirty: ['a'],
     startFirst: true,
-    steps: ['a drains to SHUTDOWN'],
+    steps: ['a withdraws to SHUTDOWN'],
   },
   {
     name: 'start-first: the old task stays when the port is in use on the only node that the new one may use',
@@ -635,8 +635,8 @@ const cases: readonly Case[] = [
     steps: ['a → SHUTDOWN', 'new RUNNING'],
   },
   {
-    name: 'a draining task no longer occupies its slot',
-    tasks: [task('a', RUNNING, { draining: true, drainTo: REMOVE })],
+    name: 'a withdrawing task no longer occupies its slot',
+    tasks: [task('a', RUNNING, { withdrawing: true, afterWithdrawal: REMOVE })],
     steps: [],
     occupied: false,
   },
@@ -647,7 +647,7 @@ const stateName = (state: number): string =>
 
 function told(step: StoreStep): string {
   if (step.type === 'desire' || step.type === 'start') return `${step.taskId} → ${stateName(step.state)}`
-  if (step.type === 'drain') return `${step.taskId} drains to ${stateName(step.to)}`
+  if (step.type === 'withdraw') return `${step.taskId} withdraws to ${stateName(step.to)}`
   if (step.type !== 'create') return step.type
   const delayMs = step.task.startAfterMs
   return `new ${stateName(step.task.desiredState)}${delayMs === 0 ? '' : ` in ${String(delayMs - NOW_MS)}`}`

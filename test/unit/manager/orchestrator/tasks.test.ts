@@ -1,4 +1,4 @@
-/** The small decisions: which tasks are outdated, reaped, drained or evicted. */
+/** The small decisions: which tasks are outdated, reaped, withdrawn or rejected. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Service, TaskState, type DeepPartial, type Task } from '../../../../proto/gen/objects.ts'
@@ -7,7 +7,7 @@ import { historyLimit } from '../../../../src/manager/task-rules/history-limit.t
 import { seededRandom } from '../../../../src/shared/base/random.ts'
 import { decideEviction } from '../../../../src/manager/orchestrator/reservation-enforcer.ts'
 import { isTaskDirty } from '../../../../src/manager/task-rules/dirty.ts'
-import { decideDrain } from '../../../../src/manager/orchestrator/drain.ts'
+import { decideWithdrawal } from '../../../../src/manager/orchestrator/withdrawal.ts'
 import { newTask } from '../../../../src/manager/orchestrator/index.ts'
 import { decideHistory, decideTask } from '../../../../src/manager/orchestrator/reaper.ts'
 import type { StoreStep } from '../../../../src/manager/orchestrator/steps.ts'
@@ -239,8 +239,8 @@ test('history: the restart policy keeps one more than its attempts', () => {
   assert.equal(historyLimit(undefined, service({ spec: { task: { restart: { maxAttempts: 2 } } } })), 5)
 })
 
-const leaving = task('t', RUNNING, { draining: true, drainTo: REMOVE, drainingSinceMs: NOW_MS })
-const drains: readonly (readonly [string, Parameters<typeof decideDrain>[0], string])[] = [
+const leaving = task('t', RUNNING, { withdrawing: true, afterWithdrawal: REMOVE, withdrawingSinceMs: NOW_MS })
+const withdrawals: readonly (readonly [string, Parameters<typeof decideWithdrawal>[0], string])[] = [
   ['waits for the data planes', { task: leaving, nodeLost: false, programmed: false, nowMs: NOW_MS + 1_999 }, 'later'],
   ['ends when they have caught up', { task: leaving, nodeLost: false, programmed: true, nowMs: NOW_MS }, 'stop'],
   [
@@ -255,18 +255,18 @@ const drains: readonly (readonly [string, Parameters<typeof decideDrain>[0], str
     'nothing',
   ],
 ]
-for (const [name, input, expected] of drains) {
-  test(`a drain ${name}`, () => {
-    const { steps, wakeAtMs } = decideDrain(input)
+for (const [name, input, expected] of withdrawals) {
+  test(`a withdrawal ${name}`, () => {
+    const { steps, wakeAtMs } = decideWithdrawal(input)
     assert.equal(steps.length > 0 ? 'stop' : wakeAtMs === undefined ? 'nothing' : 'later', expected)
     if (expected === 'stop') assert.deepEqual(steps, [{ type: 'desire', taskId: 't', state: REMOVE }])
     if (expected === 'later') assert.equal(wakeAtMs, NOW_MS + 2_000)
   })
 }
 
-test('a drain gives the nodes new time after an election', () => {
+test('a withdrawal gives the nodes new time after an election', () => {
   const nowMs = NOW_MS + 3_000
-  const decision = decideDrain({ task: leaving, nodeLost: false, programmed: false, leaderSinceMs: nowMs, nowMs })
+  const decision = decideWithdrawal({ task: leaving, nodeLost: false, programmed: false, leaderSinceMs: nowMs, nowMs })
   assert.deepEqual(decision, { steps: [], wakeAtMs: nowMs + 5_000 })
 })
 

@@ -37,7 +37,7 @@ for (const [sentence, other, holdsRoom] of [
   ['the task of a job', onNode({ desiredState: TaskState.COMPLETE }), true],
   ['a task that has ended', onNode({ status: { state: TaskState.COMPLETE } }), false],
   ['a task that is stopping', onNode({ desiredState: TaskState.SHUTDOWN }), false],
-  ['a task that finishes its requests', onNode({ draining: true }), false],
+  ['a task that finishes its requests', onNode({ withdrawing: true }), false],
 ] as const)
   test(`${sentence} ${holdsRoom ? 'takes' : 'leaves'} room on its node`, async () => {
     const store = await storeWith({ services: [large], tasks: [other] })
@@ -53,7 +53,7 @@ test('a task does not compete with itself or with the task that it replaces, but
     assert.equal(refusalOn(view, onNode(), node('a')), undefined)
     assert.equal(refusalOn(view, task(large, 2), node('a'), onNode()), undefined)
     assert.equal(refusalOfAll(view, [task(large, 2)], node('b')), undefined)
-    assert.ok(refusalOfAll(view, [onNode({ draining: true }), task(large, 2)], node('b')))
+    assert.ok(refusalOfAll(view, [onNode({ withdrawing: true }), task(large, 2)], node('b')))
   })
 })
 

@@ -252,7 +252,9 @@ function undo(run: Run, step: ReleaseStep, isLate: boolean): UndoResult {
   }
   if (!awaitUnchangedFiles(run, step)) return CONTINUE
   const isNew = entry.before === undefined || runsOnce(entry.spec) !== runsOnce(entry.before)
-  return service !== undefined && isNew ? withdraw(run, step, service, isLate) : restore(run, step, service, isLate)
+  return service !== undefined && isNew
+    ? removeCreated(run, step, service, isLate)
+    : restore(run, step, service, isLate)
 }
 
 /** Makes a service that stays give back what the other services need. */
@@ -277,7 +279,7 @@ function reduce(run: Run, step: ReleaseStep, service: Service | undefined): Undo
  * Removes a service that the release created. A service that the release turned into a job stays a job, because
  * restoring its spec would run it again.
  */
-function withdraw(run: Run, step: ReleaseStep, service: Service, isLate: boolean): UndoResult {
+function removeCreated(run: Run, step: ReleaseStep, service: Service, isLate: boolean): UndoResult {
   const isRunningJob = runsOnce(service.spec) && findLiveTask(run.view, service.id, false) !== undefined
   if (!isLate && (awaitsLog(run) || isRunningJob)) return CONTINUE
   // Keep a job whose task may still run on a lost node, so that the next release knows about that task.

@@ -15,10 +15,12 @@ const NOTABLE_PAUSE_MS = 1_000
 export function notePause(run: Run, step: ReleaseStep, service: Service): void {
   if (!hasRoutes(service, run.view) && listDependentRoutes(run.view, service).length === 0) return
   const tasks = [...run.view.tasks({ serviceId: service.id })]
-  const stopped = tasks.filter(({ draining, drainingSinceMs }) => draining && drainingSinceMs >= step.startedAtMs)
-  const running = tasks.filter((task) => !task.draining && stateOf(task) === TaskState.RUNNING)
+  const stopped = tasks.filter(
+    ({ withdrawing, withdrawingSinceMs }) => withdrawing && withdrawingSinceMs >= step.startedAtMs,
+  )
+  const running = tasks.filter((task) => !task.withdrawing && stateOf(task) === TaskState.RUNNING)
   if (stopped.length === 0 || running.length === 0) return
-  const pauseMs = Math.min(...running.map(changedAtMs)) - Math.max(...stopped.map((task) => task.drainingSinceMs))
+  const pauseMs = Math.min(...running.map(changedAtMs)) - Math.max(...stopped.map((task) => task.withdrawingSinceMs))
   if (pauseMs < NOTABLE_PAUSE_MS) return
   const seconds = Math.round(pauseMs / 1_000)
   run.note(`the site paused for ${seconds} s while ${step.name} restarted, because ${explain(run, step, service)}`)
