@@ -2096,7 +2096,7 @@ export interface Task_Predecessor {
    * An optional move: the predecessor could stay, but leaves a node that is short of memory, or has too many
    * replicas.
    */
-  readonly isMove: boolean;
+  readonly isOptionalMove: boolean;
   readonly isRebalance?:
     | boolean
     | undefined;
@@ -15521,7 +15521,15 @@ export const Task = {
 };
 
 function createBaseTask_Predecessor(): Task_Predecessor {
-  return { taskId: "", nodeId: "", kills: 0, usedBytes: 0, isMove: false, isRebalance: undefined, overlaps: false };
+  return {
+    taskId: "",
+    nodeId: "",
+    kills: 0,
+    usedBytes: 0,
+    isOptionalMove: false,
+    isRebalance: undefined,
+    overlaps: false,
+  };
 }
 
 export const Task_Predecessor = {
@@ -15538,8 +15546,8 @@ export const Task_Predecessor = {
     if (message.usedBytes !== 0) {
       writer.uint32(32).int64(message.usedBytes);
     }
-    if (message.isMove !== false) {
-      writer.uint32(40).bool(message.isMove);
+    if (message.isOptionalMove !== false) {
+      writer.uint32(40).bool(message.isOptionalMove);
     }
     if (message.isRebalance !== undefined) {
       writer.uint32(56).bool(message.isRebalance);
@@ -15590,7 +15598,7 @@ export const Task_Predecessor = {
             break;
           }
 
-          message.isMove = reader.bool();
+          message.isOptionalMove = reader.bool();
           continue;
         case 7:
           if (tag !== 56) {
@@ -15624,7 +15632,7 @@ export const Task_Predecessor = {
     message.nodeId = object.nodeId ?? "";
     message.kills = object.kills ?? 0;
     message.usedBytes = object.usedBytes ?? 0;
-    message.isMove = object.isMove ?? false;
+    message.isOptionalMove = object.isOptionalMove ?? false;
     message.isRebalance = object.isRebalance ?? undefined;
     message.overlaps = object.overlaps ?? false;
     return message;

@@ -159,7 +159,8 @@ export class PackingCluster {
     for (const { kind, type, object } of changes) {
       if (kind === 'task' && (object as Task).isMoveCandidate) this.#reportLater()
       if (kind === 'estimate') this.estimateWrites += 1
-      if (kind === 'task' && type === 'create' && (object as Task).predecessor?.isMove) this.moves.push(object as Task)
+      if (kind === 'task' && type === 'create' && (object as Task).predecessor?.isOptionalMove)
+        this.moves.push(object as Task)
     }
     this.#agentTimer ??= this.clock.after(AGENT_DELAY_MS, () => {
       this.#agentTimer = undefined

@@ -241,7 +241,7 @@ function findProblemOfMove(cluster: PackingCluster, task: Task): string | undefi
   if (nameOf(task) in FIXED || nameOf(task) === 'database') return 'it must stay'
   if (sumReported(source.id) < source.bytes * 0.9 && !hasKilled) return 'its node is not short of memory'
   if (isHonest(cluster, target.id) && target.usedBytes + bytes > target.bytes * 0.9) return 'it does not fit there'
-  if (old.predecessor?.isMove) return 'it has just moved'
+  if (old.predecessor?.isOptionalMove) return 'it has just moved'
   if (moves.filter(isUnderWay).length > 1) return 'another task is leaving its node'
   return countOn(target.id) >= countOn(source.id) ? 'its service becomes less spread' : undefined
 }

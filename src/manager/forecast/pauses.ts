@@ -6,7 +6,7 @@ import { effectiveMode } from '../facts/service-state.ts'
 import type { ReadView } from '../store/index.ts'
 import { findMoveLimit } from '../task-rules/departure.ts'
 import { findChosenCondition } from '../task-rules/servers.ts'
-import { startsFirstInMove } from '../task-rules/start-first.ts'
+import { startsFirstInDeparture } from '../task-rules/start-first.ts'
 import { isLost, shouldRun, stateOf } from '../task-rules/task-life.ts'
 import { standingOf } from '../volumes/index.ts'
 import { destinationOf } from '../volumes/operations.ts'
@@ -59,7 +59,7 @@ function describeMove(
     return ready.length === 1
       ? `is down while the last changes of its data move to ${targets}`
       : `can be down while the last changes of its data move to ${targets}: replicas with volumes do not take turns`
-  if (startsFirstInMove(draft, service)) return undefined
+  if (startsFirstInDeparture(draft, service)) return undefined
   if (ready.length === 1) return `${restart}: it has one ready replica, and its order is stop-first`
   // A replica with nowhere to go stops in its turn, and the next one need not wait for it.
   const limit = findMoveLimit(service)

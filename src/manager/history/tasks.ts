@@ -90,8 +90,9 @@ function describeEnd(task: Task): HistoryEvent {
 
 function describeMove(task: Task, view: ReadView): HistoryEvent | undefined {
   if (task.slot === 0) return undefined
-  const { isMove, isRebalance, nodeId = '' } = task.predecessor ?? {}
-  if (isMove) return toMoveEvent(task, view, nodeId, isRebalance ? 'running too many replicas' : 'short of memory')
+  const { isOptionalMove, isRebalance, nodeId = '' } = task.predecessor ?? {}
+  if (isOptionalMove)
+    return toMoveEvent(task, view, nodeId, isRebalance ? 'running too many replicas' : 'short of memory')
   // Tasks in between may have failed before they had a container.
   const [earlier] = [...view.tasks({ serviceId: task.serviceId, slot: task.slot })]
     .filter(({ id, status }) => id !== task.id && status?.container?.containerId)

@@ -21,7 +21,7 @@ import { ContainmentLoop } from './containment.ts'
 import { createWithdrawalLoop, type ProgrammingTracker } from './withdrawal.ts'
 import { createGlobalJobOrchestrator, createReplicatedJobOrchestrator } from './job.ts'
 import { createGlobalOrchestrator } from './global.ts'
-import { MoveLoop } from './move-loop.ts'
+import { OptionalMoveLoop } from './optional-move-loop.ts'
 import { createOrphanMarker, createTaskReaper } from './reaper.ts'
 import { createReplicatedOrchestrator } from './replicated.ts'
 import type { LoopComponents } from './service-loop.ts'
@@ -42,7 +42,7 @@ export function createOrchestration(components: OrchestrationComponents): readon
     createGlobalOrchestrator(components),
     createReplicatedJobOrchestrator(components),
     createGlobalJobOrchestrator(components),
-    ...(usage ? [new MoveLoop({ ...components, usage })] : []),
+    ...(usage ? [new OptionalMoveLoop({ ...components, usage })] : []),
     createWithdrawalLoop(components),
     createSupervisionLoop(components),
     createReservationEnforcer(components),

@@ -22,7 +22,7 @@ import { isBeyondReturn, isStartFirst, isPaused } from '../task-rules/update-sta
 import { needsFreshContainer } from '../task-rules/supervision.ts'
 import { isBeingReleased } from '../facts/service-state.ts'
 import { findDeparture, listEarlyLeavers } from '../task-rules/departure.ts'
-import { startsFirstInMove } from '../task-rules/start-first.ts'
+import { startsFirstInDeparture } from '../task-rules/start-first.ts'
 import { findGraceMs } from '../task-rules/stop-timeout.ts'
 import { isDead, isDrained, shouldRun, stateOf } from '../task-rules/task-life.ts'
 import { canHalt } from '../task-rules/stops.ts'
@@ -75,13 +75,13 @@ function toInput(
   const order = findStopOrder(service, String(key))
   const departureOf = (task: Task) => findDeparture(view, service, task)
   const isDirty = (task: Task): boolean => isTaskDirty(service, task, nodeOf(task))
-  const isMove = tasks.some((task) => shouldRun(task) && !isDead(task) && departureOf(task) !== undefined)
+  const hasDeparture = tasks.some((task) => shouldRun(task) && !isDead(task) && departureOf(task) !== undefined)
   return {
     tasks,
     nowMs,
     stop: order && { order, isDue: service.stop?.stopsAfter.length === 0 },
     isUpdatePaused: isPaused(service),
-    startFirst: order === undefined && (isMove ? startsFirstInMove(view, service) : isStartFirst(service)),
+    startFirst: order === undefined && (hasDeparture ? startsFirstInDeparture(view, service) : isStartFirst(service)),
     job: false,
     nodeOf,
     isDirty,

@@ -1,7 +1,7 @@
 /**
  * Completes the withdrawal of tasks. Their endpoints have already left the load balancers. When every node with a
  * session has applied that, or after two seconds, the task gets the desired state that stops it.
- * The phases of a `Handover` wait for the nodes in the same way. A move is not urgent, so it also waits for requests.
+ * The phases of a `Handover` wait for the nodes in the same way. An optional move is not urgent, so it also waits for requests.
  */
 import { HandoverPhase, TaskState, type Task } from '../../../proto/gen/objects.ts'
 import { FINISH_TIMEOUT_MS } from '../../shared/http-routes/running-requests.ts'
@@ -35,7 +35,7 @@ export interface WithdrawalInput {
   readonly task: Task
   readonly nodeLost: boolean
   readonly programmed: boolean
-  /** Its replacement from a move serves, and it may still have open requests. */
+  /** Its replacement from an optional move serves, and it may still have open requests. */
   readonly isFinishing?: boolean
   /** When this manager became the leader. The nodes may have heard nothing from its predecessor. */
   readonly leaderSinceMs?: number
@@ -64,12 +64,12 @@ export function decideWithdrawal(input: WithdrawalInput): KeyedDecision {
   return step.type === 'desire' && mayFinish ? { steps: [], wakeAtMs: nowMs + REPORT_DELAY_MS } : { steps: [step] }
 }
 
-/** Returns true if a task need not hurry to stop, because its replacement from a move already serves. */
-function hasMoved(view: ReadView, task: Task): boolean {
+/** Returns true if a task need not hurry to stop, because its replacement from an optional move already serves. */
+function hasMovedOptionally(view: ReadView, task: Task): boolean {
   if (!task.isMoveCandidate || isBeingEmptied(view.get('node', task.nodeId))) return false
   return [...view.tasks({ serviceId: task.serviceId, slot: task.slot })].some(
     (other) =>
-      other.predecessor?.isMove &&
+      other.predecessor?.isOptionalMove &&
       other.predecessor.taskId === task.id &&
       shouldRun(other) &&
       stateOf(other) === TaskState.RUNNING,
@@ -135,7 +135,7 @@ export function createWithdrawalLoop(components: WithdrawalComponents): LeaderLo
       // A negative index is a provisional version: the change that set `withdrawing` is not committed yet, so no node can
       // have applied it.
       const isProgrammed = index >= 0 && programmed.allProgrammedSince(index)
-      const isFinishing = usage !== undefined && hasMoved(view, task) && !isIdle(usage, task, nowMs)
+      const isFinishing = usage !== undefined && hasMovedOptionally(view, task) && !isIdle(usage, task, nowMs)
       return decideWithdrawal({ task, nodeLost, programmed: isProgrammed, isFinishing, leaderSinceMs, nowMs })
     },
     also: (mark) =>

@@ -21,7 +21,14 @@ export function findPredecessor(tasks: readonly Task[]): Predecessor | undefined
   const current = placed.filter(shouldRun)
   const replaced = current.find(mayRun) ?? current[0] ?? placed[0]
   if (replaced === undefined) return undefined
-  return { taskId: replaced.id, nodeId: replaced.nodeId, kills: 0, usedBytes: 0, isMove: false, overlaps: false }
+  return {
+    taskId: replaced.id,
+    nodeId: replaced.nodeId,
+    kills: 0,
+    usedBytes: 0,
+    isOptionalMove: false,
+    overlaps: false,
+  }
 }
 
 /** Returns the count of kills and the memory use to pass to the replacement of a failed task. */

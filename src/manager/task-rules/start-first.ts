@@ -37,7 +37,7 @@ export function withChosenOrder(view: ReadView, service: Service, samples = NO_S
  * Returns the order that an update would use, for a task that must leave its node. The two tasks run on different
  * nodes, so they do not compete for memory.
  */
-export function startsFirstInMove(view: ReadView, service: Service): boolean {
+export function startsFirstInDeparture(view: ReadView, service: Service): boolean {
   const isChosenByUs = findReleaseEntry(view, service)?.hasOrder === false
   return isStartFirst(service) || (isChosenByUs && mayStartFirst(view, service))
 }

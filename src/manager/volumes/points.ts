@@ -52,7 +52,7 @@ export type PointProgress =
 
 const unavailable = (reason: string): PointObstacle => ({ cause: PointFailure.UNAVAILABLE, reason })
 
-const isMove = (operation: VolumeOperation | undefined): boolean => operation?.kind?.$case === 'move'
+const isVolumeMove = (operation: VolumeOperation | undefined): boolean => operation?.kind?.$case === 'move'
 
 /**
  * Returns why no restore point of the volume can be taken now. Does not check free space, which only the node knows.
@@ -66,7 +66,7 @@ export function findPointObstacle(
   if (node === undefined || node.status?.state === NodeState.DOWN)
     return unavailable(`its node ${volume.hostname} is down`)
   if (volume.dataId === '' || volume.missing) return unavailable('it has no data')
-  const isReplaced = volume.operation !== undefined && !isMove(volume.operation)
+  const isReplaced = volume.operation !== undefined && !isVolumeMove(volume.operation)
   if (isReplaced || volume.removing) return unavailable('it is being replaced or removed')
   if (volume.driver?.name === REPLICATED || volume.sizeBytes <= maxBytes) return undefined
   const reason = `it is larger than ${formatSize(maxBytes)}; with the driver "${REPLICATED}", a restore point needs no copy`
@@ -143,7 +143,7 @@ export function holdsStart(view: ReadView, volumeId: string, id: string): boolea
  * owner, because the release that placed the order may itself cause the move.
  */
 export function carryOrder({ pointOrder: order, operation }: Volume): PointOrder | undefined {
-  if (order === undefined || operation === undefined || !isMove(operation)) return order
+  if (order === undefined || operation === undefined || !isVolumeMove(operation)) return order
   if (order.goal === PointGoal.COMPARE || order.result?.state === PointState.TAKEN) return order
   const result = order.result?.state === PointState.FAILED ? order.result : PointResult.create()
   return { ...order, nodeId: operation.nodeId, dataId: operation.dataId, result }
@@ -189,7 +189,7 @@ export function writePointResult(view: WriteView, node: Node, { volumeId, pointI
   const addsNewest = result.state === state && newestPointMs !== undefined && order.result?.newestPointMs === undefined
   if (state > PointState.READY || result.state > PointState.FAILED || (result.state <= state && !addsNewest)) return
   // Ignore a failure during a move, which locks the volume. The new owner will take the restore point.
-  if (result.state === PointState.FAILED && isMove(volume.operation)) return
+  if (result.state === PointState.FAILED && isVolumeMove(volume.operation)) return
   if (Number.isNaN(new Date(result.timeMs).getTime())) return
   const reason = toSafeText(result.reason.slice(0, MAX_REASON_LENGTH))
   view.update('volume', { ...volume, pointOrder: { ...order, result: { ...result, reason } } })

@@ -34,8 +34,8 @@ export function mayReplace(task: Task, input: SlotInput): boolean {
   if (hasHadItsRun(task)) return false
   if (isDead(task)) return shouldRestart(task, tasks, job)
   const followsData = ['moving', 'evicted'].includes(standingOf(task))
-  const isMovedServer = departureOf(task) !== undefined && !isLost(nodeOf(task)) && isServer(task)
-  return followsData || isMovedServer || shouldRestart(task, tasks, job)
+  const isLeavingServer = departureOf(task) !== undefined && !isLost(nodeOf(task)) && isServer(task)
+  return followsData || isLeavingServer || shouldRestart(task, tasks, job)
 }
 
 /**
@@ -56,8 +56,8 @@ export function needsTurn(task: Task, input: SlotInput): boolean {
  * replica would leave while that server still starts.
  */
 export function showsReadinessBySockets(task: Task, input: SlotInput): boolean {
-  const isMoved = isReady(task, input) && input.departureOf(task) !== undefined
-  return isMoved && !input.job && isServing(task) && task.readyPorts === undefined
+  const mustLeave = isReady(task, input) && input.departureOf(task) !== undefined
+  return mustLeave && !input.job && isServing(task) && task.readyPorts === undefined
 }
 
 interface Reasons {

@@ -70,7 +70,7 @@ function chooseRole(task: Task, input: SlotInput): OwnRole {
 
 /** An optional move replaces a task that is fit, so its new task is never needless. */
 function isNeedless({ desiredState, predecessor }: Task, fit: readonly Task[], input: SlotInput): boolean {
-  if (desiredState !== TaskState.READY || predecessor === undefined || predecessor.isMove) return false
+  if (desiredState !== TaskState.READY || predecessor === undefined || predecessor.isOptionalMove) return false
   return fit.some((task) => task.id === predecessor.taskId && !input.isDirty(task) && !isSuperseded(task, input))
 }
 

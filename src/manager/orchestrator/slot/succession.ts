@@ -46,7 +46,7 @@ export function decideSuccession(input: SlotInput, kept: Task, outgoing: readonl
 export function startsFirst({ predecessor, exclusive }: Task, { tasks, startFirst, stop }: SlotInput): boolean {
   // An exclusive task waits for the old one on its node, even if the service has become start-first since.
   if (exclusive || stop !== undefined) return false
-  if (predecessor?.isMove === true) return predecessor.overlaps
+  if (predecessor?.isOptionalMove === true) return predecessor.overlaps
   // A move that has begun with start-first keeps that order, even if its drain is cancelled.
   const hasBegunSo =
     predecessor?.overlaps === true && tasks.some((old) => old.id === predecessor.taskId && shouldRun(old))

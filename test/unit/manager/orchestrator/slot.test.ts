@@ -148,7 +148,7 @@ const cases: readonly Case[] = [
     name: 'an optional move has no deadline for its old task',
     tasks: [
       task('a', RUNNING),
-      successor(TaskState.STARTING, 400, { predecessor: { ...overlapping.predecessor, isMove: true } }),
+      successor(TaskState.STARTING, 400, { predecessor: { ...overlapping.predecessor, isOptionalMove: true } }),
     ],
     nodes: [node('n1'), node('n2')],
     steps: [],

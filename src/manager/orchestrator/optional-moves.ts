@@ -30,7 +30,7 @@ const SMALLEST_SHARE = 0.005
 /** A task that has moved is not moved for memory for this long. */
 const STAY_MS = 24 * 3_600_000
 
-export interface TaskMove {
+export interface OptionalMove {
   readonly task: Task
   readonly service: Service
   readonly target: Node
@@ -59,11 +59,11 @@ export function* listReliefs(
   source: MemoryBalance,
   balanceOf: BalanceOf,
   nowMs: number,
-): Generator<TaskMove> {
+): Generator<OptionalMove> {
   const targets = rankTargets([...view.list('node')].flatMap((node) => balanceOf(node) ?? []))
   for (const [task] of rankTasks(source)) {
     const service = view.get('service', task.serviceId)
-    const hasJustMoved = task.predecessor?.isMove === true && nowMs - createdAtMs(task) < STAY_MS
+    const hasJustMoved = task.predecessor?.isOptionalMove === true && nowMs - createdAtMs(task) < STAY_MS
     if (service === undefined || hasJustMoved || !mayMove(view, service)) continue
     const target = createTargetSearch(view, service, balanceOf, (change) => change !== 'worse')(task, targets)
     if (target !== undefined) yield { task, service, target, isRebalance: false }
@@ -85,7 +85,7 @@ export function* listRebalances(
   service: Service,
   balanceOf: BalanceOf,
   isSteady: (node: Node) => boolean,
-): Generator<TaskMove> {
+): Generator<OptionalMove> {
   const spread = measureSpread(view, service)
   // Only `rebalance` asks for an even number of replicas on the nodes.
   const isWanted = (change: SpreadChange): boolean =>

@@ -16,8 +16,8 @@ import type { Change, ReadView, WriteView } from '../store/index.ts'
 import { needsRoom } from '../task-rules/predecessor.ts'
 import { createdAtMs, isDead, isLost, isStuck, shouldRun, stateOf, lackedRoom } from '../task-rules/task-life.ts'
 import { findMoveCheck, type ClusterUsage } from '../loop/usage.ts'
-import { findSocketProof, isUnderPressure, listRebalances, listReliefs, wantsSpread } from './moves.ts'
-import type { BalanceOf, TaskMove } from './moves.ts'
+import { findSocketProof, isUnderPressure, listRebalances, listReliefs, wantsSpread } from './optional-moves.ts'
+import type { BalanceOf, OptionalMove } from './optional-moves.ts'
 import type { LoopComponents } from './service-loop.ts'
 import { applySteps, type StoreStep } from './steps.ts'
 import { newTask } from './task-factory.ts'
@@ -44,7 +44,7 @@ const STEADY_MS = 3 * 60_000
 /** Further moves and cancellations wait for the next round. */
 const MAX_STEPS = 20
 
-export class MoveLoop extends RoundLoop {
+export class OptionalMoveLoop extends RoundLoop {
   readonly #components: MoveComponents
   /** By node id: when its present shortage began, on the monotonic clock. */
   readonly #shortSinceMs = new Map<string, number>()
@@ -81,7 +81,7 @@ export class MoveLoop extends RoundLoop {
 
   #trackTask(task: Task, isNew: boolean): void {
     if (task.isMoveCandidate) this.#candidates.add(task.id)
-    if (!isNew || (task.predecessor?.isMove !== true && !needsRoom(task))) return
+    if (!isNew || (task.predecessor?.isOptionalMove !== true && !needsRoom(task))) return
     this.#replacements.add(task.id)
     this.wakeWithin(ROUND_MS)
   }
@@ -138,7 +138,7 @@ export class MoveLoop extends RoundLoop {
   protected async round(signal: AbortSignal): Promise<void> {
     await this.#components.store.update((view) => {
       this.#forgetFinished(view)
-      const moving = this.#listReplacements(view).filter(({ predecessor }) => predecessor?.isMove)
+      const moving = this.#listReplacements(view).filter(({ predecessor }) => predecessor?.isOptionalMove)
       const failed = moving.filter((task) => this.#hasFailedToMove(view, task)).slice(0, MAX_STEPS)
       applySteps(view, failed.map(toRemoval))
       this.#move(view, moving)
@@ -194,7 +194,7 @@ export class MoveLoop extends RoundLoop {
   }
 
   /** Yields the possible moves for each node and each service that needs one. */
-  *#listOptions(view: ReadView, moving: readonly Task[], balanceOf: BalanceOf): Generator<Generator<TaskMove>> {
+  *#listOptions(view: ReadView, moving: readonly Task[], balanceOf: BalanceOf): Generator<Generator<OptionalMove>> {
     const { clock } = this.#components
     const busy = new Set(moving.map(({ predecessor }) => predecessor?.nodeId))
     for (const [nodeId, sinceMs] of mayRelievePressure(view) ? this.#shortSinceMs : []) {
@@ -231,7 +231,7 @@ export class MoveLoop extends RoundLoop {
     return { ...balance, available: balance.available - missingBytes }
   }
 
-  #start(view: WriteView, { task, service, target, isRebalance }: TaskMove): void {
+  #start(view: WriteView, { task, service, target, isRebalance }: OptionalMove): void {
     const { clock, random } = this.#components
     const overlaps = startsFirstInOptionalMove(view, service)
     const replacement = newTask({
@@ -250,7 +250,7 @@ export class MoveLoop extends RoundLoop {
       nodeId: task.nodeId,
       kills: 0,
       usedBytes: 0,
-      isMove: true,
+      isOptionalMove: true,
       isRebalance,
       overlaps,
     }
