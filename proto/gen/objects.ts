@@ -2350,7 +2350,7 @@ export interface Node {
   /** `VolumeReport.store_index` of the node's last report that data is gone. Earlier reports must not bring it back. */
   readonly volumesReportedAt: number;
   /** Set while `essaim node reboot` has taken the node. It gets no new tasks then, whatever its availability says. */
-  readonly eviction?: Eviction | undefined;
+  readonly plannedReboot?: PlannedReboot | undefined;
   readonly left?:
     | LeftDirectories
     | undefined;
@@ -3277,7 +3277,7 @@ export interface Maintenance_Turn {
   readonly running: { [key: string]: number };
   /** The keys of the node's own faults. */
   readonly faults: readonly string[];
-  readonly eviction?: Eviction | undefined;
+  readonly plannedReboot?: PlannedReboot | undefined;
 }
 
 export interface Maintenance_Turn_RunningEntry {
@@ -3306,7 +3306,7 @@ export interface Upgrade_File {
 }
 
 /** Tells the orchestrator to empty a node for its reboot. */
-export interface Eviction {
+export interface PlannedReboot {
 }
 
 /** What `essaim alert add` sets. The alerts themselves are not in the store: see src/monitoring/alerts. */
@@ -17376,7 +17376,7 @@ function createBaseNode(): Node {
     role: 0,
     ordinal: 0,
     volumesReportedAt: 0,
-    eviction: undefined,
+    plannedReboot: undefined,
     left: undefined,
     staleManagerAddress: undefined,
     withdrawal: undefined,
@@ -17418,8 +17418,8 @@ export const Node = {
     if (message.volumesReportedAt !== 0) {
       writer.uint32(88).int64(message.volumesReportedAt);
     }
-    if (message.eviction !== undefined) {
-      Eviction.encode(message.eviction, writer.uint32(482).fork()).ldelim();
+    if (message.plannedReboot !== undefined) {
+      PlannedReboot.encode(message.plannedReboot, writer.uint32(482).fork()).ldelim();
     }
     if (message.left !== undefined) {
       LeftDirectories.encode(message.left, writer.uint32(490).fork()).ldelim();
@@ -17522,7 +17522,7 @@ export const Node = {
             break;
           }
 
-          message.eviction = Eviction.decode(reader, reader.uint32());
+          message.plannedReboot = PlannedReboot.decode(reader, reader.uint32());
           continue;
         case 61:
           if (tag !== 490) {
@@ -17578,8 +17578,8 @@ export const Node = {
     message.role = object.role ?? 0;
     message.ordinal = object.ordinal ?? 0;
     message.volumesReportedAt = object.volumesReportedAt ?? 0;
-    message.eviction = (object.eviction !== undefined && object.eviction !== null)
-      ? Eviction.fromPartial(object.eviction)
+    message.plannedReboot = (object.plannedReboot !== undefined && object.plannedReboot !== null)
+      ? PlannedReboot.fromPartial(object.plannedReboot)
       : undefined;
     message.left = (object.left !== undefined && object.left !== null)
       ? LeftDirectories.fromPartial(object.left)
@@ -24507,7 +24507,7 @@ export const Maintenance_Member = {
 };
 
 function createBaseMaintenance_Turn(): Maintenance_Turn {
-  return { nodeId: "", sinceMs: 0, running: {}, faults: [], eviction: undefined };
+  return { nodeId: "", sinceMs: 0, running: {}, faults: [], plannedReboot: undefined };
 }
 
 export const Maintenance_Turn = {
@@ -24524,8 +24524,8 @@ export const Maintenance_Turn = {
     for (const v of message.faults) {
       writer.uint32(34).string(v!);
     }
-    if (message.eviction !== undefined) {
-      Eviction.encode(message.eviction, writer.uint32(42).fork()).ldelim();
+    if (message.plannedReboot !== undefined) {
+      PlannedReboot.encode(message.plannedReboot, writer.uint32(42).fork()).ldelim();
     }
     return writer;
   },
@@ -24573,7 +24573,7 @@ export const Maintenance_Turn = {
             break;
           }
 
-          message.eviction = Eviction.decode(reader, reader.uint32());
+          message.plannedReboot = PlannedReboot.decode(reader, reader.uint32());
           continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
@@ -24598,8 +24598,8 @@ export const Maintenance_Turn = {
       return acc;
     }, {});
     message.faults = object.faults?.map((e) => e) || [];
-    message.eviction = (object.eviction !== undefined && object.eviction !== null)
-      ? Eviction.fromPartial(object.eviction)
+    message.plannedReboot = (object.plannedReboot !== undefined && object.plannedReboot !== null)
+      ? PlannedReboot.fromPartial(object.plannedReboot)
       : undefined;
     return message;
   },
@@ -24808,19 +24808,19 @@ export const Upgrade_File = {
   },
 };
 
-function createBaseEviction(): Eviction {
+function createBasePlannedReboot(): PlannedReboot {
   return {};
 }
 
-export const Eviction = {
-  encode(_: Eviction, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+export const PlannedReboot = {
+  encode(_: PlannedReboot, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
     return writer;
   },
 
-  decode(input: _m0.Reader | Uint8Array, length?: number): Eviction {
+  decode(input: _m0.Reader | Uint8Array, length?: number): PlannedReboot {
     const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
     let end = length === undefined ? reader.len : reader.pos + length;
-    const message = createBaseEviction() as any;
+    const message = createBasePlannedReboot() as any;
     while (reader.pos < end) {
       const tag = reader.uint32();
       switch (tag >>> 3) {
@@ -24833,11 +24833,11 @@ export const Eviction = {
     return message;
   },
 
-  create(base?: DeepPartial<Eviction>): Eviction {
-    return Eviction.fromPartial(base ?? {});
+  create(base?: DeepPartial<PlannedReboot>): PlannedReboot {
+    return PlannedReboot.fromPartial(base ?? {});
   },
-  fromPartial(_: DeepPartial<Eviction>): Eviction {
-    const message = createBaseEviction() as any;
+  fromPartial(_: DeepPartial<PlannedReboot>): PlannedReboot {
+    const message = createBasePlannedReboot() as any;
     return message;
   },
 };

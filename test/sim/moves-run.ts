@@ -85,7 +85,7 @@ export class MovesRun {
       drains: setAvailability(NodeAvailability.DRAIN),
       activations: () => this.changeNode(nodeId, HEALTHY),
       repairs: () => Promise.all(NODES.slice(0, 3).map((id) => this.changeNode(id, HEALTHY))),
-      reboots: () => this.changeNode(nodeId, { eviction: {} }),
+      reboots: () => this.changeNode(nodeId, { plannedReboot: {} }),
       shutdowns: () => this.#shutDown(nodeId),
       labels: () => this.changeNode(nodeId, { spec: { annotations: { labels: {} } } }),
       nodeFailures: () => this.changeNode(nodeId, { status: { state: NodeState.DOWN } }),
@@ -253,7 +253,7 @@ export class MovesRun {
 const HEALTHY: DeepPartial<Node> = {
   spec: { availability: NodeAvailability.ACTIVE, annotations: { labels: { disk: 'ssd' } } },
   status: { state: NodeState.READY },
-  eviction: undefined,
+  plannedReboot: undefined,
   description: { shutdown: undefined },
   withdrawal: undefined,
 }

@@ -38,7 +38,7 @@ export function forecastNodes(
   return { volumes: volumes.toSorted(byName), tasks, pauses, isComplete: true }
 }
 
-const toRebooting = (node: Node): Node => ({ ...node, eviction: {} })
+const toRebooting = (node: Node): Node => ({ ...node, plannedReboot: {} })
 
 const toDown = (node: Node): Node => ({
   ...node,

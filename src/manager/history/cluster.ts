@@ -45,7 +45,8 @@ const isRebooting = (view: ReadView, id: string): boolean =>
 
 function* describeNodeState(before: Node, { id, status, spec, role }: Node, view: ReadView): Generator<Sentence> {
   const [wasDown, isDown] = [before.status, status].map((each) => each?.state === NodeState.DOWN)
-  if (isDown && !wasDown && before.eviction && isRebooting(view, id)) yield ['info', 'is away for a planned reboot']
+  if (isDown && !wasDown && before.plannedReboot && isRebooting(view, id))
+    yield ['info', 'is away for a planned reboot']
   else if (isDown && !wasDown && before.description?.shutdown) yield ['info', 'was shut down']
   else if (isDown && !wasDown) {
     const count = [...view.tasks({ nodeId: id })].filter((task) => task.status?.state === TaskState.RUNNING).length

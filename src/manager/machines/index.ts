@@ -139,7 +139,7 @@ export function applyAction(record: Maintenance | undefined, action: string, now
   return { ...changed, state: state === 'trial' ? 'running' : state, upgrade: { ...upgrade, trial: false } }
 }
 
-/** A node's eviction is written with the record, so it cannot outlast the reboot. */
+/** A node's `plannedReboot` is written with the record, so it cannot outlast the reboot. */
 function write(view: WriteView, cluster: Cluster, next: Maintenance): Maintenance {
   const before = Maintenance.fromPartial(cluster.maintenance ?? {})
   const record = Maintenance.fromPartial(next)
@@ -150,8 +150,8 @@ function write(view: WriteView, cluster: Cluster, next: Maintenance): Maintenanc
   view.update('cluster', { ...cluster, spec, maintenance: record })
   for (const id of new Set([before.turn?.nodeId, record.turn?.nodeId])) {
     const node = view.get('node', id ?? '')
-    const eviction = record.turn?.nodeId === id ? record.turn?.eviction : undefined
-    if (node && !isDeepStrictEqual(node.eviction, eviction)) view.update('node', { ...node, eviction })
+    const plannedReboot = record.turn?.nodeId === id ? record.turn?.plannedReboot : undefined
+    if (node && !isDeepStrictEqual(node.plannedReboot, plannedReboot)) view.update('node', { ...node, plannedReboot })
   }
   return record
 }

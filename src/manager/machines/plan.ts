@@ -110,7 +110,7 @@ function beginNext(record: Maintenance, facts: MaintenanceFacts): MaintenanceSte
     // The end raises the feature level, so no node may be able to roll back by itself.
     return reports.some(({ state }) => state === 'kept') ? ask('', 'seal') : end(record, facts, 'done')
   }
-  const turn = { ...facts.beginTurn(report), eviction: upgrade ? undefined : {} }
+  const turn = { ...facts.beginTurn(report), plannedReboot: upgrade ? undefined : {} }
   return advance(mark({ ...record, turn }, next, upgrade ? 'installing' : 'emptying'), facts)
 }
 
@@ -185,7 +185,7 @@ function reboot(record: Maintenance, facts: MaintenanceFacts, member: Member, tu
   }
   const absence = findAbsence(facts, nodeId)
   if (state === 'rebooting' && absence === '')
-    return advance(mark({ ...record, turn: { ...turn, eviction: undefined } }, member, 'returning'), facts)
+    return advance(mark({ ...record, turn: { ...turn, plannedReboot: undefined } }, member, 'returning'), facts)
   const problem = absence || facts.findRegression(turn, report) || facts.findVolumeObstacle(nodeId)
   if (problem || report.uptimeMs < SETTLE_MS) return wait(record, problem, member, 'report')
   return advance(leave(record, member, 'done'), facts)

@@ -12,7 +12,7 @@ export function isRelevant(node: Node, previous: Node | undefined): boolean {
     node.status?.state !== previous.status?.state ||
     node.status?.address !== previous.status?.address ||
     !isDeepStrictEqual(node.status?.conditions, previous.status?.conditions) ||
-    !isDeepStrictEqual(node.eviction, previous.eviction) ||
+    !isDeepStrictEqual(node.plannedReboot, previous.plannedReboot) ||
     !isDeepStrictEqual(node.spec, previous.spec) ||
     !isDeepStrictEqual(node.description, previous.description)
   )

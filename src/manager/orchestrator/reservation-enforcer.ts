@@ -8,20 +8,20 @@ import type { StoreStep } from './steps.ts'
 import { isDrained, shouldRun, mayRun } from '../task-rules/task-life.ts'
 
 /** Returns the steps that reject tasks on `node`. The orchestrators replace rejected tasks on other nodes. */
-export function decideEviction(node: Node, tasks: readonly Task[], nowMs: number): readonly StoreStep[] {
+export function decideRejections(node: Node, tasks: readonly Task[], nowMs: number): readonly StoreStep[] {
   if (node.status?.state === NodeState.DOWN || isDrained(node)) return []
   const left = { ...(node.description?.resources ?? NOTHING_KNOWN) }
-  const evicted: StoreStep[] = []
+  const rejections: StoreStep[] = []
   for (const task of tasks) {
     if (!shouldRun(task) || !mayRun(task)) continue
     const needs = task.spec?.resources?.reservations
-    if (!hasRoom(left, needs)) evicted.push(reject(task, nowMs))
+    if (!hasRoom(left, needs)) rejections.push(reject(task, nowMs))
     else {
       left.nanoCpus -= needs?.nanoCpus ?? 0
       left.memoryBytes -= needs?.memoryBytes ?? 0
     }
   }
-  return evicted
+  return rejections
 }
 
 const NOTHING_KNOWN: Pick<Resources, 'nanoCpus' | 'memoryBytes'> = {
@@ -59,7 +59,7 @@ export function createReservationEnforcer(components: LoopComponents): LeaderLoo
       const node = view.get('node', key)
       // A task of a global service has no other node to go to.
       const tasks = [...view.tasks({ nodeId: key })].filter(({ slot, serviceId }) => slot > 0 || serviceId === '')
-      return { steps: node === undefined ? [] : decideEviction(node, tasks, nowMs) }
+      return { steps: node === undefined ? [] : decideRejections(node, tasks, nowMs) }
     },
   })
 }

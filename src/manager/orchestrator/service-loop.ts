@@ -437,8 +437,8 @@ function changesItsTasks({ type, object, previous }: Change<'node'>): boolean {
 
 /** Returns what decides whether the node's tasks can stay, including everything that a constraint can name. */
 function toTaskFacts(node: Node): readonly unknown[] {
-  const { spec, role, status, description, eviction, withdrawal } = node
+  const { spec, role, status, description, plannedReboot, withdrawal } = node
   const named = [spec, role, status?.address, description?.hostname, description?.platform, description?.engine?.labels]
   const shutdown = [description?.shutdown, description?.staleTasks, withdrawal]
-  return [...named, ...shutdown, status?.state, eviction, findBlockingCondition(node)?.kind]
+  return [...named, ...shutdown, status?.state, plannedReboot, findBlockingCondition(node)?.kind]
 }

@@ -57,7 +57,7 @@ export function nodeInput(context: ModeContext, key: SlotKey): SlotInput {
   // No update reaches a paused node, so a replica that is started there must not wait for one.
   const isUpdatePaused = input.isUpdatePaused === true || node?.spec?.availability === NodeAvailability.PAUSE
   const isDueForReboot = (): boolean =>
-    node?.eviction !== undefined && !isDrained(node) && listEarlyLeavers(context.view, node.id).length === 0
+    node?.plannedReboot !== undefined && !isDrained(node) && listEarlyLeavers(context.view, node.id).length === 0
   return withRebootStop(context.service, { ...input, isUpdatePaused }, isDueForReboot)
 }
 

@@ -16,7 +16,7 @@ import { toHeld, toRequirement } from './requirement.ts'
 
 /** Returns true if the node is up and accepts new tasks. */
 export function takesTasks(node: Node): boolean {
-  if (node.eviction !== undefined || node.description?.shutdown !== undefined) return false
+  if (node.plannedReboot !== undefined || node.description?.shutdown !== undefined) return false
   return node.status?.state === NodeState.READY && node.spec?.availability === NodeAvailability.ACTIVE
 }
 

@@ -31,7 +31,7 @@ export function findDeparture(view: ReadView, service: Service, task: Task): Dep
   const node = task.slot > 0 ? view.get('node', task.nodeId) : undefined
   if (node === undefined) return undefined
   if (isDrained(node)) return 'drain'
-  if (node.eviction !== undefined && leavesForReboot(service)) return 'reboot'
+  if (node.plannedReboot !== undefined && leavesForReboot(service)) return 'reboot'
   if (leavesForShutdown(view, service, task, node)) return 'shutdown'
   // Volumes decide by themselves whether they can follow a constraint.
   return breaksConstraints(service, task, node) && standingOf(view, task) === 'free' ? 'constraint' : undefined
@@ -66,7 +66,7 @@ function breaksConstraints(service: Service, task: Task, node: Node): boolean {
 
 /** Returns true if all tasks are meant to leave the node. */
 export function isBeingEmptied(node: Node | undefined): boolean {
-  return isDrained(node) || node?.eviction !== undefined
+  return isDrained(node) || node?.plannedReboot !== undefined
 }
 
 /** Returns the tasks of services that may have processes on the node. */

@@ -77,7 +77,7 @@ function hasRoom(view: ReadView, task: Task, node: Node): boolean {
     ...node,
     spec: node.spec && { ...node.spec, availability: NodeAvailability.ACTIVE },
     status: NodeStatus.create({ state: NodeState.READY, address: node.status?.address ?? '' }),
-    eviction: undefined,
+    plannedReboot: undefined,
   }
   const neighbours = [...view.tasks({ nodeId: node.id })].filter(mayRun)
   const taken = neighbours.flatMap(({ assignedGenericResources }) => assignedGenericResources)

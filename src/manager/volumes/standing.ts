@@ -17,7 +17,7 @@ export type VolumeStanding =
   /** The data is being copied to another node. The task keeps running while its replacement is prepared there. */
   | 'moving'
   /** The task must stop now and be replaced: its data is being replaced, or is not on its node. */
-  | 'evicted'
+  | 'without-data'
 
 export function standingOf(view: ReadView, task: Task): VolumeStanding {
   if (task.volumeIds.length === 0) return 'free'
@@ -29,7 +29,7 @@ export function standingOf(view: ReadView, task: Task): VolumeStanding {
     volume.nodeId === task.nodeId
       ? !isHeld(volume) && !volume.setBack && (isRunning || !volume.missing)
       : destinationOf(volume) === task.nodeId
-  if (volumes.length < task.volumeIds.length || !volumes.every(isUsable)) return 'evicted'
+  if (volumes.length < task.volumeIds.length || !volumes.every(isUsable)) return 'without-data'
   if (volumes.some((volume) => destinationOf(volume) !== task.nodeId)) return 'moving'
   const service = view.get('service', task.serviceId)
   const node = view.get('node', task.nodeId)

@@ -95,7 +95,7 @@ export class FileStore {
   }
 
   /**
-   * Lets these trees be evicted when space is short, because their releases have ended. Replaces the previous list.
+   * Lets these trees be deleted when space is short, because their releases have ended. Replaces the previous list.
    *
    * An upload comes before its release, so the leader may call a tree spare that a client has just sent again. A tree
    * is therefore not spare if it was used since `sinceMs`, or since an earlier call made it spare.
@@ -113,7 +113,7 @@ export class FileStore {
     for (const name of await namesIn(this.#options.root)) {
       const files = this.#named(name)
       if (!(await files.hasIdleTrees())) continue
-      await files.evictIdle()
+      await files.deleteIdle()
       return true
     }
     return false
@@ -139,7 +139,7 @@ export class StackFiles implements ObjectSource, StoredObjects {
   readonly #complete = new Map<string, Totals>()
   /** The temporary files of running uploads. */
   readonly #arriving = new Set<string>()
-  /** The trees that may be evicted although they were used recently. */
+  /** The trees that may be deleted although they were used recently. */
   #spare = new Set<string>()
   /** The trees that were used while they were spare, until the leader stops calling them spare. */
   #reused = new Set<string>()
@@ -163,7 +163,7 @@ export class StackFiles implements ObjectSource, StoredObjects {
       const missing = await this.#survey(tree)
       const bytes = missing.values().reduce((sum, size) => sum + toBlocks(size), 0)
       // Refuse now, before the client sends data that cannot be stored.
-      if (bytes > 0 && !(await this.#hasRoom(bytes))) await this.evictIdle()
+      if (bytes > 0 && !(await this.#hasRoom(bytes))) await this.deleteIdle()
       if (bytes > 0) await this.#requireRoom(bytes)
       return missing.keys().take(MAX_PACK_OBJECTS).toArray()
     } catch (error) {
@@ -203,7 +203,7 @@ export class StackFiles implements ObjectSource, StoredObjects {
   }
 
   /** Makes room by removing the trees that no release needs. */
-  evictIdle(): Promise<void> {
+  deleteIdle(): Promise<void> {
     return this.#remove((tree) => this.#isIdle(tree))
   }
 

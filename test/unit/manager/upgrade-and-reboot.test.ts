@@ -311,14 +311,15 @@ test('whenever the leader dies, each node reboots once and alone, and none stays
   const property = fc.asyncProperty(SIZES, faultsWith('cancel'), async ([managers, workers], faults) => {
     const sim = new Simulation(managers, workers)
     await sim.start()
-    const listEvicted = () => sim.store.view((view) => [...view.list('node')].filter(({ eviction }) => eviction))
+    const listRebooting = () =>
+      sim.store.view((view) => [...view.list('node')].filter(({ plannedReboot }) => plannedReboot))
     const { state } = await sim.run(faults, () => {
-      assert.ok(sim.machines.filter(({ isUp }) => !isUp).length <= 1 && listEvicted().length <= 1)
+      assert.ok(sim.machines.filter(({ isUp }) => !isUp).length <= 1 && listRebooting().length <= 1)
     })
     for (const deliver of sim.late) deliver()
     assert.ok(sim.machines.every(({ reboots }) => (state === 'done' ? reboots === 1 : reboots <= 1)))
     assert.ok(state === 'done' || faults.some(([fault]) => fault === 'cancel'))
-    assert.deepEqual(listEvicted(), [])
+    assert.deepEqual(listRebooting(), [])
   })
   await fc.assert(property, RUNS)
 })
@@ -354,7 +355,7 @@ const factsOf = async (world: World, nowMs = 0) => {
 test('a reboot waits until the tasks of its node have stopped', async () => {
   const findRemaining = async (tasks: NonNullable<World['tasks']>) => {
     const store = await storeWith({ services: [web], tasks })
-    await store.update((view) => view.update('node', { ...view.get('node', 'a')!, eviction: {} }))
+    await store.update((view) => view.update('node', { ...view.get('node', 'a')!, plannedReboot: {} }))
     return store.view((view) => readFacts(view, [], [], 0).findRemainingTask('a'))
   }
   const moved = task(web, 1, { nodeId: 'b' })

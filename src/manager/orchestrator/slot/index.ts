@@ -61,23 +61,23 @@ export function decideSlot(input: SlotInput): SlotDecision {
     ...decision,
     steps,
     lostIds: roles.lost.map(({ id }) => id),
-    wakeAtMs: earliest(decision.wakeAtMs, recheckAtMs, ...roles.held.map(({ startAfterMs }) => startAfterMs)),
+    wakeAtMs: earliest(decision.wakeAtMs, recheckAtMs, ...roles.delayed.map(({ startAfterMs }) => startAfterMs)),
     // An update would discard the files of the stopped container, so it waits for the start.
     ...(input.stop && { outdated: false, incomingId: undefined, usesLimit: false }),
   }
 }
 
 function findState(input: SlotInput, roles: Roles): State {
-  const [held] = roles.held
+  const [delayed] = roles.delayed
   const [kept] = roles.fit
-  const cause = held === undefined ? findCause(input, roles) : undefined
+  const cause = delayed === undefined ? findCause(input, roles) : undefined
   if (cause !== undefined) {
     if (!mayReplace(cause, input)) return { name: 'ending', task: cause }
     const isQueued = roles.leaving.includes(cause) && needsTurn(cause, input) && input.hasTurn !== true
     return { name: isQueued ? 'queued' : 'replacing', task: cause }
   }
   if (kept !== undefined) return { name: mayDisplace(kept, input) ? 'displacing' : 'keeping', task: kept }
-  return held === undefined ? { name: 'empty' } : { name: 'backing-off', task: held }
+  return delayed === undefined ? { name: 'empty' } : { name: 'backing-off', task: delayed }
 }
 
 function decideState(state: State, input: SlotInput, roles: Roles): SlotDecision {
@@ -85,7 +85,7 @@ function decideState(state: State, input: SlotInput, roles: Roles): SlotDecision
     case 'empty':
       return decideEmpty(input)
     case 'backing-off':
-      return { ...UNCHANGED, outdated: roles.held.every(input.isDirty), ...decideLimit(state.task, input, roles) }
+      return { ...UNCHANGED, outdated: roles.delayed.every(input.isDirty), ...decideLimit(state.task, input, roles) }
     case 'ending':
       return decideEnding(state.task, input, roles)
     case 'queued':
@@ -100,15 +100,15 @@ function decideState(state: State, input: SlotInput, roles: Roles): SlotDecision
 }
 
 /** Passes the order of a stopped slot to the tasks that lack it. */
-function listHalts({ stop, nowMs }: SlotInput, { fit, leaving, evicted }: Roles): readonly StoreStep[] {
+function listHalts({ stop, nowMs }: SlotInput, { fit, leaving, unusable }: Roles): readonly StoreStep[] {
   if (stop?.isDue !== true) return []
-  return [...fit, ...leaving, ...evicted]
+  return [...fit, ...leaving, ...unusable]
     .filter((task) => task.stop?.id !== stop.order.id)
     .map(({ id }): StoreStep => ({ type: 'halt', taskId: id, order: stop.order, nowMs }))
 }
 
 /** Returns the steps for the tasks that have no future, whatever the state of the slot is. */
-function listEnds(input: SlotInput, { fit, failed, lost, needless, evicted }: Roles): readonly StoreStep[] {
+function listEnds(input: SlotInput, { fit, failed, lost, needless, unusable }: Roles): readonly StoreStep[] {
   // A node that is down may only be cut off. If it returns before the replacement has a node, nothing restarts.
   const isGivenUp = (task: Task): boolean => {
     if (!mayReturn(task, input)) return true
@@ -120,7 +120,7 @@ function listEnds(input: SlotInput, { fit, failed, lost, needless, evicted }: Ro
   return [
     ...gone.map(({ id }): StoreStep => ({ type: 'desire', taskId: id, state: TaskState.SHUTDOWN })),
     ...needless.map(({ id }): StoreStep => ({ type: 'desire', taskId: id, state: TaskState.REMOVE })),
-    ...evicted.map((task) => stopStep(task, TaskState.SHUTDOWN, input.nowMs)),
+    ...unusable.map((task) => stopStep(task, TaskState.SHUTDOWN, input.nowMs)),
   ]
 }
 

@@ -47,6 +47,6 @@ function mayRunNow(task: Task, input: SlotInput): boolean {
 
 function mayLoseReadyTask(task: Task, input: SlotInput): boolean {
   const hasOtherTask = input.tasks.some((other) => other !== task && shouldRun(other))
-  const mustStopNow = input.standingOf(task) === 'evicted' || input.stop !== undefined
+  const mustStopNow = input.standingOf(task) === 'without-data' || input.stop !== undefined
   return hasOtherTask || mustStopNow || !mayReplace(task, input)
 }

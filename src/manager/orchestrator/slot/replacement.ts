@@ -18,8 +18,8 @@ import { isReady, mayReturn, type Roles } from './roles.ts'
 import { isInTheWay } from './waits.ts'
 
 /** Returns the task that must be replaced, or undefined if there is none or its replacement already exists. */
-export function findCause({ isDirty }: SlotInput, { fit, leaving, failed, lost, evicted }: Roles): Task | undefined {
-  const causes = [...failed, ...lost, ...evicted, ...leaving]
+export function findCause({ isDirty }: SlotInput, { fit, leaving, failed, lost, unusable }: Roles): Task | undefined {
+  const causes = [...failed, ...lost, ...unusable, ...leaving]
   const current = causes.find((task) => !isDirty(task))
   const [kept] = fit
   if (kept === undefined) return current ?? causes[0]
@@ -33,7 +33,7 @@ export function mayReplace(task: Task, input: SlotInput): boolean {
   if (task.runsAgain === true || (!isDead(task) && (stop !== undefined || task.stop !== undefined))) return true
   if (hasHadItsRun(task)) return false
   if (isDead(task)) return shouldRestart(task, tasks, job)
-  const followsData = ['moving', 'evicted'].includes(standingOf(task))
+  const followsData = ['moving', 'without-data'].includes(standingOf(task))
   const isLeavingServer = departureOf(task) !== undefined && !isLost(nodeOf(task)) && isServer(task)
   return followsData || isLeavingServer || shouldRestart(task, tasks, job)
 }

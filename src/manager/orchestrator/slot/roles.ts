@@ -26,9 +26,9 @@ export interface Roles {
   /** Is on a node that is down or removed, and is not tied to it by its data. */
   readonly lost: readonly Task[]
   /** Must stop now: it has lost its volumes, needs a fresh container, or is old code that no update replaces. */
-  readonly evicted: readonly Task[]
+  readonly unusable: readonly Task[]
   /** Has failed during preparation, before its restart delay ended. It is replaced only after the delay. */
-  readonly held: readonly Task[]
+  readonly delayed: readonly Task[]
   /** Waits to replace a task that can stay after all, or that has finished its work meanwhile. */
   readonly needless: readonly Task[]
 }
@@ -37,7 +37,7 @@ export interface Roles {
 type OwnRole = Exclude<keyof Roles, 'needless'>
 
 export function assignRoles(input: SlotInput): Roles {
-  const roles: Record<OwnRole, Task[]> = { fit: [], leaving: [], failed: [], lost: [], evicted: [], held: [] }
+  const roles: Record<OwnRole, Task[]> = { fit: [], leaving: [], failed: [], lost: [], unusable: [], delayed: [] }
   for (const task of input.tasks.filter(shouldRun).sort(newestFirst)) roles[chooseRole(task, input)].push(task)
   const rank = (task: Task): number => (input.isDirty(task) ? 1 : 0)
   roles.fit.sort((left, right) => rank(left) - rank(right))
@@ -48,13 +48,13 @@ export function assignRoles(input: SlotInput): Roles {
 /** The first rule that applies decides. */
 function chooseRole(task: Task, input: SlotInput): OwnRole {
   const { stop, nodeOf, standingOf, departureOf, needsFreshContainer, nowMs } = input
-  if (isDead(task)) return task.startAfterMs > nowMs ? 'held' : 'failed'
+  if (isDead(task)) return task.startAfterMs > nowMs ? 'delayed' : 'failed'
   // If the task cannot outlive its process, its replacement waits for the start instead.
-  if (stop?.isDue === true && !canHalt(task) && task.desiredState > TaskState.READY) return 'evicted'
+  if (stop?.isDue === true && !canHalt(task) && task.desiredState > TaskState.READY) return 'unusable'
   if (task.nodeId === '') return 'fit'
   const node = nodeOf(task)
   const standing = standingOf(task)
-  if (standing === 'evicted') return 'evicted'
+  if (standing === 'without-data') return 'unusable'
   if (standing === 'moving' || standing === 'stranded') return 'leaving'
   if (isLost(node) && isSuperseded(task, input)) return 'lost'
   // A stopped replica does not need its node to be up, and would lose its files on another one.
@@ -62,9 +62,9 @@ function chooseRole(task: Task, input: SlotInput): OwnRole {
   if (isLost(node) && input.awaitsNode?.(task) === true) return 'fit'
   // The replacement of an anchored task could run only on the same node, which may only be cut off.
   if (isLost(node) && standing !== 'anchored') return 'lost'
-  if (needsFreshContainer?.(task) === true) return 'evicted'
+  if (needsFreshContainer?.(task) === true) return 'unusable'
   // It would wait for ever, because it may not start, and no update replaces it.
-  if (stop === undefined && input.isUpdatePaused === true && input.isOldCode?.(task) === true) return 'evicted'
+  if (stop === undefined && input.isUpdatePaused === true && input.isOldCode?.(task) === true) return 'unusable'
   return departureOf(task) === undefined ? 'fit' : 'leaving'
 }
 
@@ -88,7 +88,7 @@ function wouldRepeat(task: Task, { tasks, isDirty }: SlotInput): boolean {
  */
 function isSuperseded(task: Task, { tasks, standingOf }: SlotInput): boolean {
   const replacements = tasks.filter((each) => each.predecessor?.taskId === task.id && shouldRun(each) && mayRun(each))
-  return replacements.some((each) => each.nodeId !== task.nodeId && standingOf(each) !== 'evicted')
+  return replacements.some((each) => each.nodeId !== task.nodeId && standingOf(each) !== 'without-data')
 }
 
 /** Returns true if the task gets traffic, and nothing has told it to stop. */

@@ -12,7 +12,7 @@ export function isInTheWay(task: Task, input: SlotInput): boolean {
   if (!mayRun(task) || isLost(nodeOf(task))) return false
   // An unhealthy node may never confirm the stop. Only a task that can still change data is worth the wait.
   if (task.desiredState > TaskState.COMPLETE && findBlockingCondition(nodeOf(task)) !== undefined) {
-    const mayChangeData = job || (task.exclusive && standingOf(task) !== 'evicted')
+    const mayChangeData = job || (task.exclusive && standingOf(task) !== 'without-data')
     if (!mayChangeData) return false
   }
   return findExitDeadlineMs(task, input) > nowMs

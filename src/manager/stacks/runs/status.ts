@@ -74,7 +74,7 @@ function listStarting(view: ReadView, command: OneOffTask): readonly string[] {
 export function findEndReason(view: ReadView, task: OneOffTask, nowMs: number): string | undefined {
   const isUnplaceable = isStuck(task) && nowMs - createdAtMs(task) > PLACEMENT_LIMIT_MS
   if (isUnplaceable || isHeldBack(task.status)) return task.status?.error
-  return findRemoval(view, task) ?? (task.nodeId === '' ? undefined : findEviction(view, task))
+  return findRemoval(view, task) ?? (task.nodeId === '' ? undefined : findObstacle(view, task))
 }
 
 /** Returns what the task has lost through the removal of its stack or service, or undefined. */
@@ -87,11 +87,11 @@ export function findRemoval(view: ReadView, task: OneOffTask): string | undefine
   return lacksNetwork ? `a network of ${name} was removed` : undefined
 }
 
-function findEviction(view: ReadView, task: Task): string | undefined {
+function findObstacle(view: ReadView, task: Task): string | undefined {
   const volumes = task.volumeIds.flatMap((id) => view.get('volume', id) ?? [])
   // The task's container cannot be created while one of its volumes is still on another node.
   const isEarly = volumes.some(({ nodeId }) => nodeId !== task.nodeId)
-  if (isEarly || standingOf(view, task) === 'evicted') return describeOperation(volumes)
+  if (isEarly || standingOf(view, task) === 'without-data') return describeOperation(volumes)
   const node = view.get('node', task.nodeId)
   // The node may only be cut off, or its essaimd restarts. Its command then continues, and must not die at its return.
   const mayStillRun = node !== undefined && stateOf(task) === TaskState.RUNNING

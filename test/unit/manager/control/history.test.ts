@@ -197,7 +197,7 @@ test('the history tells of a full disk, a lost node, a moved volume and a failed
   ])
 })
 
-for (const [when, state, eviction, text] of [
+for (const [when, state, plannedReboot, text] of [
   ['for its reboot', 'rebooting', {}, 'is away for a planned reboot'],
   ['before its reboot', 'emptying', {}, 'went down'],
   ['after a cancelled reboot', 'rebooting', undefined, 'went down'],
@@ -205,7 +205,7 @@ for (const [when, state, eviction, text] of [
   test(`the history says of a node that stops ${when} that it ${text}`, async (t) => {
     const { store, told } = await setUp(t)
     const toNode = (state: NodeState): Node =>
-      Node.fromPartial({ id: 'n', description: { hostname: 'w1' }, status: { state }, eviction })
+      Node.fromPartial({ id: 'n', description: { hostname: 'w1' }, status: { state }, plannedReboot })
     await store.update((view) => {
       const maintenance = Maintenance.fromPartial({ members: [{ nodeId: 'n', state }] })
       view.update('cluster', { ...(view.cluster() ?? assert.fail()), maintenance })

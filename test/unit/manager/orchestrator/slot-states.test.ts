@@ -44,7 +44,7 @@ const NEW_PHASES: Readonly<Record<string, Phase>> = {
   ready: [RUNNING, {}],
   failed: [FAILED, {}],
 }
-const STANDINGS: readonly VolumeStanding[] = ['free', 'anchored', 'stranded', 'moving', 'evicted']
+const STANDINGS: readonly VolumeStanding[] = ['free', 'anchored', 'stranded', 'moving', 'without-data']
 const OLD_SPEC = 1
 const CURRENT_SPEC = 2
 

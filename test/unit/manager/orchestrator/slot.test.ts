@@ -67,7 +67,7 @@ interface Case {
   readonly wakeInMs?: number
 }
 
-const REBOOTING: Node = { ...node('n1'), eviction: {} }
+const REBOOTING: Node = { ...node('n1'), plannedReboot: {} }
 
 const HUNG: Node = {
   ...node('n1'),
@@ -334,7 +334,7 @@ const cases: readonly Case[] = [
   {
     name: 'a task whose data is replaced stops and gets a replacement, even if its policy is not to restart',
     tasks: [task('a', RUNNING, { spec: { restart: { condition: RestartCondition.NONE } } })],
-    standings: { a: 'evicted' },
+    standings: { a: 'without-data' },
     steps: ['a → SHUTDOWN', 'new READY'],
   },
   {
@@ -679,7 +679,7 @@ for (const {
       job: false,
       departureOf(each) {
         const home = input.nodeOf(each)
-        return isDrained(home) ? 'drain' : home?.eviction && 'reboot'
+        return isDrained(home) ? 'drain' : home?.plannedReboot && 'reboot'
       },
       graceMsOf: () => graceMs,
       expectsRoom: () => expectsRoom,

@@ -5,7 +5,7 @@ import { Service, TaskState, type DeepPartial, type Task } from '../../../../pro
 import { eligibility } from '../../../../src/manager/task-rules/eligibility.ts'
 import { historyLimit } from '../../../../src/manager/task-rules/history-limit.ts'
 import { seededRandom } from '../../../../src/shared/base/random.ts'
-import { decideEviction } from '../../../../src/manager/orchestrator/reservation-enforcer.ts'
+import { decideRejections } from '../../../../src/manager/orchestrator/reservation-enforcer.ts'
 import { isTaskDirty } from '../../../../src/manager/task-rules/dirty.ts'
 import { decideWithdrawal } from '../../../../src/manager/orchestrator/withdrawal.ts'
 import { newTask } from '../../../../src/manager/orchestrator/index.ts'
@@ -273,12 +273,12 @@ test('a withdrawal gives the nodes new time after an election', () => {
 test('a node that has become smaller loses the tasks whose reservations no longer fit', () => {
   const hungry = (id: string, memoryBytes: number, state: TaskState = RUNNING): Task =>
     task(id, state, { spec: { resources: { reservations: { memoryBytes } } } })
-  const evict = (place: ReturnType<typeof node>, tasks: readonly Task[]): string =>
-    say(decideEviction(place, tasks, NOW_MS))
-  assert.equal(evict(node('n1'), [hungry('a', 3e9), hungry('b', 2e9, ASSIGNED), hungry('c', 1e9)]), 'declare b')
-  assert.equal(evict(node('n1', { drained: true }), [hungry('a', 5e9)]), '')
-  assert.equal(evict(node('n1'), [hungry('a', 5e9, FAILED)]), '')
-  const [rejection] = decideEviction(node('n1'), [hungry('a', 5e9)], NOW_MS)
+  const reject = (place: ReturnType<typeof node>, tasks: readonly Task[]): string =>
+    say(decideRejections(place, tasks, NOW_MS))
+  assert.equal(reject(node('n1'), [hungry('a', 3e9), hungry('b', 2e9, ASSIGNED), hungry('c', 1e9)]), 'declare b')
+  assert.equal(reject(node('n1', { drained: true }), [hungry('a', 5e9)]), '')
+  assert.equal(reject(node('n1'), [hungry('a', 5e9, FAILED)]), '')
+  const [rejection] = decideRejections(node('n1'), [hungry('a', 5e9)], NOW_MS)
   assert.partialDeepStrictEqual(rejection, { cause: { code: 'node-unsuitable' } })
 })
 

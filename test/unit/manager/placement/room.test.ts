@@ -80,7 +80,7 @@ test('the replacement of a killed task counts for the size of that task, until i
 })
 
 test('a node takes no tasks while it is down, drained or about to reboot', () => {
-  const rebooting = { ...node('a'), eviction: {} }
+  const rebooting = { ...node('a'), plannedReboot: {} }
   const nodes = [node('a'), node('a', { state: NodeState.DOWN }), node('a', { drained: true }), rebooting]
   assert.deepEqual(nodes.map(takesTasks), [true, false, false, false])
 })

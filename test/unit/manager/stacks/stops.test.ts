@@ -430,16 +430,16 @@ test('a stopped global replica starts on a paused node, and gets its update when
 test('a global replica stops for a planned reboot, and then starts in the same container', async () => {
   const scene = await deploy(shop({ replicas: 'global' }))
   const { worker, taskId } = findReplica(scene, 'shop_web')
-  const evict = async (eviction: Node['eviction']): Promise<void> => {
-    await scene.write((view) => view.update('node', { ...view.get('node', worker.nodeId)!, eviction }))
+  const setPlannedReboot = async (plannedReboot: Node['plannedReboot']): Promise<void> => {
+    await scene.write((view) => view.update('node', { ...view.get('node', worker.nodeId)!, plannedReboot }))
     await scene.run(5_000)
   }
-  await evict({})
+  await setPlannedReboot({})
   assert(!worker.containers.isRunning(taskId))
   worker.crash(true)
   await scene.run(20_000)
   await scene.cluster.drive(worker.start())
-  await evict(undefined)
+  await setPlannedReboot(undefined)
   assert(worker.containers.isRunning(taskId))
 })
 

@@ -174,7 +174,7 @@ test('a replica that finishes just when its node prepares a reboot does not run 
     // The orchestrator has yet to see the end.
     view.update('task', { ...view.get('task', taskId)!, desiredState: TaskState.RUNNING })
     const node = view.get('node', worker.nodeId)!
-    view.update('node', Node.fromPartial({ ...node, eviction: {} }))
+    view.update('node', Node.fromPartial({ ...node, plannedReboot: {} }))
   })
   assert.deepEqual(await listRuns(scene), ['app:1'])
 })

@@ -66,17 +66,17 @@ test('a task that fits on no other node stops for a planned reboot, and keeps it
   const scene = await withWeb()
   const { nodeId } = newestTask(scene)
   await scene.deploy({ services: { web: { constraint: `node.id == ${nodeId}` } } })
-  const evict = async (eviction: Node['eviction']): Promise<void> => {
-    await scene.write((view) => view.update('node', { ...view.get('node', nodeId)!, eviction }))
+  const setPlannedReboot = async (plannedReboot: Node['plannedReboot']): Promise<void> => {
+    await scene.write((view) => view.update('node', { ...view.get('node', nodeId)!, plannedReboot }))
     await scene.run(4_000)
   }
-  await evict({})
+  await setPlannedReboot({})
   assert.deepEqual(scene.listRunning(), [])
   const { worker } = lastStart(scene)
   worker.crash(true)
   await scene.run(20_000)
   await scene.cluster.drive(worker.start())
-  await evict(undefined)
+  await setPlannedReboot(undefined)
   assert.deepEqual([scene.listRunning(), countTasks(scene)], [['shop_web app:1'], 1])
 })
 
