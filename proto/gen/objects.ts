@@ -2074,7 +2074,7 @@ export interface Task {
    * When its desired state last rose above COMPLETE. Its slot waits for its exit only for a limited time after that.
    * Needs level 13. Without it, the wait counts from the task's last change.
    */
-  readonly stoppingSinceMs?:
+  readonly terminatingSinceMs?:
     | number
     | undefined;
   /** The task of the same slot that this one replaces. Absent before feature level 9. */
@@ -14898,7 +14898,7 @@ function createBaseTask(): Task {
     unreadySinceMs: undefined,
     hadNoNode: undefined,
     reportsSockets: undefined,
-    stoppingSinceMs: undefined,
+    terminatingSinceMs: undefined,
     predecessor: undefined,
     oneOff: undefined,
   };
@@ -15050,8 +15050,8 @@ export const Task = {
     if (message.reportsSockets !== undefined) {
       writer.uint32(4496).bool(message.reportsSockets);
     }
-    if (message.stoppingSinceMs !== undefined) {
-      writer.uint32(4568).int64(message.stoppingSinceMs);
+    if (message.terminatingSinceMs !== undefined) {
+      writer.uint32(4568).int64(message.terminatingSinceMs);
     }
     if (message.predecessor !== undefined) {
       Task_Predecessor.encode(message.predecessor, writer.uint32(1362).fork()).ldelim();
@@ -15410,7 +15410,7 @@ export const Task = {
             break;
           }
 
-          message.stoppingSinceMs = safeInteger(reader.int64() as unknown as number);
+          message.terminatingSinceMs = safeInteger(reader.int64() as unknown as number);
           continue;
         case 170:
           if (tag !== 1362) {
@@ -15509,7 +15509,7 @@ export const Task = {
     message.unreadySinceMs = object.unreadySinceMs ?? undefined;
     message.hadNoNode = object.hadNoNode ?? undefined;
     message.reportsSockets = object.reportsSockets ?? undefined;
-    message.stoppingSinceMs = object.stoppingSinceMs ?? undefined;
+    message.terminatingSinceMs = object.terminatingSinceMs ?? undefined;
     message.predecessor = (object.predecessor !== undefined && object.predecessor !== null)
       ? Task_Predecessor.fromPartial(object.predecessor)
       : undefined;

@@ -12,7 +12,7 @@ import { toDate } from '../../shared/base/dates.ts'
 import { toCauseJson } from '../../shared/causes/json.ts'
 import { findTaskCause } from '../../shared/causes/tasks.ts'
 import { findRunExitCode } from '../../shared/service-spec/runs.ts'
-import { isStoppedTask } from '../../shared/service-spec/stops.ts'
+import { isHalted } from '../../shared/service-spec/stops.ts'
 import { portToJson } from '../../shared/service-spec/service.ts'
 import { annotationsToJson, driverToJson, metaToJson, omitEmpty, timeToJson } from './json.ts'
 import { genericsToJson } from '../../shared/service-spec/task.ts'
@@ -40,7 +40,7 @@ export function taskToJson(task: Task, spec: TaskSpecJson, networks: ReadonlyMap
     ...omitEmpty({ ServiceID: task.serviceId, Slot: slotOf(task), NodeID: task.nodeId }),
     Status: statusToJson(task),
     DesiredState: taskStateName(task.desiredState),
-    ...(isStoppedTask(task) && { Stopped: true }),
+    ...(isHalted(task) && { Stopped: true }),
     ...(task.oneOff && { Run: runToJson(task) }),
     ...omitEmpty({
       NetworksAttachments: attachments.map(({ networkId, addresses }) => ({

@@ -16,7 +16,7 @@ import { isUnhealthy } from '../../shared/service-spec/process.ts'
 import type { Times } from '../automation/index.ts'
 import { isSameTask } from '../task-rules/same-spec.ts'
 import { listNeededImages } from './images.ts'
-import { isStoppedTask } from '../../shared/service-spec/stops.ts'
+import { isHalted } from '../../shared/service-spec/stops.ts'
 import { countRestores } from './state/index.ts'
 import { isAutomationPaused } from '../facts/service-state.ts'
 import type { ReadView } from '../store/index.ts'
@@ -265,7 +265,7 @@ function toSource(view: ReadView, volume: Volume, users: readonly MountingServic
   }
   const dumper = findDumper(users)
   const activeTasks = dumper
-    ? tasksOf(view, dumper, volume).filter((task) => task.desiredState <= TaskState.RUNNING && !isStoppedTask(task))
+    ? tasksOf(view, dumper, volume).filter((task) => task.desiredState <= TaskState.RUNNING && !isHalted(task))
     : []
   // The files of a service that is stopped or scaled to zero are saved instead.
   if (dumper === undefined || activeTasks.length === 0) return source

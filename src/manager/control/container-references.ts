@@ -11,7 +11,7 @@ import {
   parseNumberedName,
 } from '../../shared/service-spec/compose-names.ts'
 import { toRunName } from '../../shared/syntax/run-name.ts'
-import { isStoppedTask } from '../../shared/service-spec/stops.ts'
+import { isHalted } from '../../shared/service-spec/stops.ts'
 import { containerName } from '../../shared/service-spec/templates.ts'
 import { defineIndex, type ReadView } from '../store/index.ts'
 import { isDead, newestFirst, shouldRun } from '../task-rules/task-life.ts'
@@ -130,5 +130,5 @@ function isAlive(task: Task): boolean {
   const { state, process } = task.status ?? {}
   // A replica is also READY between a stop and the report of its start.
   const isBetweenRuns = state === TaskState.READY && process !== undefined && task.desiredState <= TaskState.RUNNING
-  return state === TaskState.RUNNING || state === TaskState.STARTING || isBetweenRuns || isStoppedTask(task)
+  return state === TaskState.RUNNING || state === TaskState.STARTING || isBetweenRuns || isHalted(task)
 }

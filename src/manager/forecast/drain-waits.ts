@@ -64,9 +64,9 @@ function describePace(view: ReadView, service: Service, tasks: readonly Task[]):
 function describeWait(view: ReadView, service: Service, tasks: readonly Task[], nowMs: number): string {
   const name = nameOf(service)
   const formatTask = ({ slot }: Task): string => (slot === 0 ? name : `${name}.${slot}`)
-  const stopping = tasks.find((task) => !shouldRun(task))
-  if (stopping !== undefined)
-    return `${formatTask(stopping)} to stop (its grace period is ${Math.ceil(findGraceMs(view, stopping) / 1_000)} s)`
+  const terminating = tasks.find((task) => !shouldRun(task))
+  if (terminating !== undefined)
+    return `${formatTask(terminating)} to stop (its grace period is ${Math.ceil(findGraceMs(view, terminating) / 1_000)} s)`
   if (service.jobStatus !== undefined) return `job ${name} to leave`
   if (tasks.every(({ slot }) => slot === 0)) return `the global service ${name}, which leaves last`
   if (tasks.every((task) => standingOf(view, task) !== 'free')) return `${name}, which leaves with its data`

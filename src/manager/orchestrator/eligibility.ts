@@ -1,7 +1,7 @@
 /** Removes the tasks of global services from nodes that are no longer eligible. Pure. */
 import { isDeepStrictEqual } from 'node:util'
 import { TaskState, type Node, type Task } from '../../../proto/gen/objects.ts'
-import { stopStep, type StoreStep } from './steps.ts'
+import { terminationStep, type StoreStep } from './steps.ts'
 import { shouldRun } from '../task-rules/task-life.ts'
 
 /** Returns true if the change may affect eligibility. Heartbeats do not. */
@@ -25,6 +25,6 @@ export function leaveNode(tasks: readonly Task[], fate: 'excludes' | 'lost', now
     .map((task): StoreStep =>
       fate === 'lost'
         ? { type: 'desire', taskId: task.id, state: TaskState.SHUTDOWN }
-        : stopStep(task, TaskState.SHUTDOWN, nowMs),
+        : terminationStep(task, TaskState.SHUTDOWN, nowMs),
     )
 }

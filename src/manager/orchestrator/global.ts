@@ -52,7 +52,7 @@ function decideNode(context: ModeContext, key: SlotKey): KeyDecision {
   if (oldCode.length > 0) return { ...EMPTY, steps: leaveNode(oldCode, 'excludes', nowMs) }
   const decision = decideSlot(input)
   if (fate === 'keeps') return { ...decision, outdated: false }
-  if (decision.occupied && !wasStoppedByUs(input.tasks)) return decision
+  if (decision.occupied && !wasTerminatedByUs(input.tasks)) return decision
   return {
     ...decision,
     steps: [...decision.steps, { type: 'create', task: context.make(key, TaskState.RUNNING, 0) }],
@@ -74,10 +74,10 @@ function decideLost({ service, nowMs }: ModeContext, input: SlotInput): KeyDecis
 }
 
 /**
- * Returns true if the managers stopped the last task, for example because the node was drained. The restart policy does
+ * Returns true if the managers terminated the last task, for example because the node was drained. The restart policy does
  * not apply then.
  */
-function wasStoppedByUs(tasks: readonly Task[]): boolean {
+function wasTerminatedByUs(tasks: readonly Task[]): boolean {
   if (tasks.some((task) => task.desiredState <= TaskState.RUNNING)) return false
   const last = [...tasks].sort(newestFirst)[0]
   return last === undefined || !endedByItself(last)

@@ -10,7 +10,7 @@ import type { KeyDecision, ModeContext, ModeStrategy } from './service-mode.ts'
 import { asJob, nodeInput, slotInput } from './slot-input.ts'
 import { nodeIds } from './slot-tasks.ts'
 import { decideSlot, createReplacement, type SlotInput } from './slot/index.ts'
-import { stopStep, type StoreStep } from './steps.ts'
+import { terminationStep, type StoreStep } from './steps.ts'
 import type { SlotKey } from './update.ts'
 import { endedByItself, isDrained, isLost, shouldRun, mayRun, stateOf } from '../task-rules/task-life.ts'
 
@@ -38,8 +38,8 @@ function decideJobSlot(service: Service, input: SlotInput): KeyDecision {
     .flatMap((task) => endFormer(service, task, input))
   if (current.some((task) => stateOf(task) === TaskState.COMPLETE)) return { ...DONE, steps: clearing }
   if (service.jobStatus?.stopped === true) {
-    const stops = current.filter(shouldRun).map((task) => stopStep(task, TaskState.SHUTDOWN, input.nowMs))
-    return { ...DONE, steps: [...clearing, ...stops] }
+    const terminations = current.filter(shouldRun).map((task) => terminationStep(task, TaskState.SHUTDOWN, input.nowMs))
+    return { ...DONE, steps: [...clearing, ...terminations] }
   }
   const waiting = service.jobStatus?.awaitsNode === true && { standingOf: anchoredWhileDown(input) }
   const decision = decideSlot({ ...input, ...waiting, tasks: current })
@@ -66,21 +66,21 @@ const DONE: KeyDecision = {
 }
 
 function hasActive(tasks: readonly Task[], steps: readonly StoreStep[]): boolean {
-  const stopped = new Set(
+  const terminated = new Set(
     steps.map((step) => (step.type === 'desire' && step.state > TaskState.COMPLETE ? step.taskId : '')),
   )
   const runs = (task: Task): boolean =>
-    task.desiredState <= TaskState.COMPLETE && stateOf(task) <= TaskState.RUNNING && !stopped.has(task.id)
+    task.desiredState <= TaskState.COMPLETE && stateOf(task) <= TaskState.RUNNING && !terminated.has(task.id)
   return steps.some(({ type }) => type === 'create') || tasks.some(runs)
 }
 
 /** Ends a task of an earlier iteration. A scheduled job keeps it as history, and may let it finish first. */
 function endFormer({ schedule, stop }: Service, task: Task, { nodeOf, nowMs }: SlotInput): readonly StoreStep[] {
-  if (schedule === undefined) return [stopStep(task, TaskState.REMOVE, nowMs)]
+  if (schedule === undefined) return [terminationStep(task, TaskState.REMOVE, nowMs)]
   const node = nodeOf(task)
   const canFinish = mayRun(task) && task.desiredState > TaskState.READY && !isLost(node) && !isDrained(node)
   if (!shouldRun(task) || (canFinish && !schedule.replacesEarlierRuns && stop === undefined)) return []
-  return [stopStep(task, TaskState.SHUTDOWN, nowMs)]
+  return [terminationStep(task, TaskState.SHUTDOWN, nowMs)]
 }
 
 // Replicated jobs: a number of completions, with a limit of tasks that run concurrently.
@@ -142,7 +142,7 @@ function decideNode(context: ModeContext, key: SlotKey): KeyDecision {
   const input = asJob(nodeInput(context, key))
   if (fate === 'excludes' || fate === 'lost') return { ...EMPTY, steps: leaveNode(input.tasks, fate, nowMs) }
   const decision = decideJobSlot(service, input)
-  // A task that was stopped because its node was drained or down has not failed, so it runs again.
+  // A task that was terminated because its node was drained or down has not failed, so it runs again.
   const ran = input.tasks.some((task) => (task.jobIteration ?? 0) === iterationOf(service) && endedByItself(task))
   if (fate === 'keeps' || isBetweenRuns(service) || (decision.occupied && (decision.active === true || ran)))
     return decision

@@ -73,11 +73,11 @@ export function decideHistory(
 }
 
 /** Returns the steps for the tasks of a slot that can no longer be revived, because they have got a successor. */
-function decideRetirements(tasks: readonly Task[]): readonly StoreStep[] {
+function decideForgoneRevivals(tasks: readonly Task[]): readonly StoreStep[] {
   const current = findRevivable(tasks)
   return tasks
     .filter((task) => task.isRevivable === true && task !== current)
-    .map(({ id }): StoreStep => ({ type: 'retire', taskId: id }))
+    .map(({ id }): StoreStep => ({ type: 'forgo-revival', taskId: id }))
 }
 
 export function createTaskReaper(components: LoopComponents): LeaderLoop {
@@ -95,7 +95,7 @@ export function createTaskReaper(components: LoopComponents): LeaderLoop {
       if (steps.length > 0 || service === undefined) return { steps }
       const slot = task.slot > 0 ? slotTasks(view, service.id, task.slot) : nodeTasks(view, service.id, task.nodeId)
       const removals = decideHistory(slot, countKeptTasks(view, service), ({ nodeId }) => view.get('node', nodeId))
-      return { steps: [...decideRetirements(slot), ...removals] }
+      return { steps: [...decideForgoneRevivals(slot), ...removals] }
     },
     lastResort: advanceRemoval,
   })

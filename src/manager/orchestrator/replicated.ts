@@ -11,7 +11,7 @@ import type { KeyDecision, ModeContext, ModeStrategy, ServiceSlots } from './ser
 import { slotInput } from './slot-input.ts'
 import { slotTasks } from './slot-tasks.ts'
 import { createReplacement, decideSlot } from './slot/index.ts'
-import { stopStep, type StoreStep } from './steps.ts'
+import { terminationStep, type StoreStep } from './steps.ts'
 import { isFinishedReplica, toReplica, type ReplicaState } from '../task-rules/ended.ts'
 import { staysFinished } from '../task-rules/exit-marks.ts'
 import { shouldRun } from '../task-rules/task-life.ts'
@@ -54,7 +54,7 @@ function replicasOf(service: Service): number {
 /** Stops the tasks of the spec that a rollback has undone. The history stays, because that has the logs. */
 function decideFinished({ view, service, nowMs }: ModeContext, key: SlotKey): KeyDecision {
   const tasks = slotTasks(view, service.id, key).filter((task) => shouldRun(task))
-  const steps = tasks.map((task) => stopStep(task, TaskState.SHUTDOWN, nowMs))
+  const steps = tasks.map((task) => terminationStep(task, TaskState.SHUTDOWN, nowMs))
   return { steps, occupied: true, outdated: false, incomingId: undefined, wakeAtMs: undefined }
 }
 
@@ -108,5 +108,5 @@ function findReadyPath({ view, service }: ModeContext, place: SlotState | undefi
 function removeSlot(tasks: readonly Task[], nowMs: number): readonly StoreStep[] {
   return tasks
     .filter((task) => task.desiredState !== TaskState.REMOVE)
-    .map((task) => stopStep(task, TaskState.REMOVE, nowMs))
+    .map((task) => terminationStep(task, TaskState.REMOVE, nowMs))
 }

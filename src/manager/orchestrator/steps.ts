@@ -32,9 +32,9 @@ export type StoreStep =
     }
   /** Asks the node how many sockets a task has, before it moves. */
   | { readonly type: 'count-sockets'; readonly taskId: string }
-  /** Stops or halts a task immediately. */
+  /** Terminates or halts a task immediately. */
   | { readonly type: 'desire'; readonly taskId: string; readonly state: TaskState }
-  /** Stops a task that its node cannot start. That uses up no restart attempt. */
+  /** Terminates a task that its node cannot start. That uses up no restart attempt. */
   | { readonly type: 'displace'; readonly taskId: string }
   /** Removes the task from the load balancers. The withdrawal loop later sets the desired state `to`. */
   | { readonly type: 'withdraw'; readonly taskId: string; readonly to: TaskState; readonly nowMs: number }
@@ -54,7 +54,7 @@ export type StoreStep =
       readonly nowMs: number
     }
   /** Gives up the container and the addresses of a revivable task. */
-  | { readonly type: 'retire'; readonly taskId: string }
+  | { readonly type: 'forgo-revival'; readonly taskId: string }
   | { readonly type: 'remove'; readonly taskId: string }
   /** Updates the service: its update status, or its spec in a rollback. */
   | { readonly type: 'service'; readonly service: Service }
@@ -133,7 +133,7 @@ const EXECUTORS: Executors = {
       },
     }))
   },
-  retire(view, { taskId }) {
+  'forgo-revival'(view, { taskId }) {
     changeTask(view, taskId, (task) => ({ ...task, isRevivable: undefined }))
   },
   remove(view, { taskId }) {
@@ -178,8 +178,8 @@ export function applySteps(view: WriteView, steps: readonly StoreStep[]): void {
   for (const step of steps) (EXECUTORS[step.type] as (view: WriteView, step: StoreStep) => void)(view, step)
 }
 
-/** Returns the step that stops a task. A task that may receive connections is withdrawn first. */
-export function stopStep(task: Task, to: TaskState, nowMs: number): StoreStep {
+/** Returns the step that terminates a task. A task that may receive connections is withdrawn first. */
+export function terminationStep(task: Task, to: TaskState, nowMs: number): StoreStep {
   return isServing(task)
     ? { type: 'withdraw', taskId: task.id, to, nowMs }
     : { type: 'desire', taskId: task.id, state: to }

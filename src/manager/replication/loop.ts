@@ -91,10 +91,12 @@ export class ReplicationLoop extends RoundLoop {
   protected override async round(signal: AbortSignal): Promise<void> {
     const { store } = this.#components
     const volumes = store.view((view) => [...this.#volumeIds].flatMap((id) => view.get('volume', id) ?? []))
-    const retired = volumes.filter((volume) => !isReplicated(volume))
+    const unreplicated = volumes.filter((volume) => !isReplicated(volume))
     await whenAllEnded([
       this.#review(volumes, signal),
-      ...retired.map(({ id }) => this.updateObject({ type: 'volume', id }, (view) => retireRecord(view, id), signal)),
+      ...unreplicated.map(({ id }) =>
+        this.updateObject({ type: 'volume', id }, (view) => clearRecord(view, id), signal),
+      ),
     ])
   }
 
@@ -320,7 +322,7 @@ function mayStartTakeover({ operation }: Volume): boolean {
 }
 
 /** Only the version is kept. Nodes would ignore a record that starts again at 1. */
-function retireRecord(view: WriteView, volumeId: string): void {
+function clearRecord(view: WriteView, volumeId: string): void {
   const volume = view.get('volume', volumeId)
   if (!volume?.replication?.ownerId || isReplicated(volume)) return
   view.update('volume', { ...volume, replication: Replication.fromPartial({ version: volume.replication.version }) })

@@ -1,6 +1,6 @@
 /** Decides which tasks must leave their node, although nothing has failed. See docs/design/slots.md#moves. Pure. */
 import { RestartCondition, TaskState, type Node, type Service, type Task } from '../../../proto/gen/objects.ts'
-import { isStoppedTask } from '../../shared/service-spec/stops.ts'
+import { isHalted } from '../../shared/service-spec/stops.ts'
 import { belongsOn } from '../placement/index.ts'
 import type { ReadView } from '../store/index.ts'
 import { standingOf } from '../volumes/index.ts'
@@ -71,8 +71,8 @@ export function isBeingEmptied(node: Node | undefined): boolean {
 
 /** Returns the tasks of services that may have processes on the node. */
 export function listActiveTasks(view: ReadView, nodeId: string): readonly Task[] {
-  const hasStopped = (task: Task): boolean => isStoppedTask(task) && stateOf(task) <= TaskState.READY
-  return [...view.tasks({ nodeId })].filter((task) => task.serviceId !== '' && mayRun(task) && !hasStopped(task))
+  const hasHalted = (task: Task): boolean => isHalted(task) && stateOf(task) <= TaskState.READY
+  return [...view.tasks({ nodeId })].filter((task) => task.serviceId !== '' && mayRun(task) && !hasHalted(task))
 }
 
 /**

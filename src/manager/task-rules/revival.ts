@@ -49,7 +49,7 @@ export function maybeRevive(view: WriteView, task: Task): boolean {
     earlierDatabase: findEarlierDatabase(view, task),
     handover: undefined,
     isRevivable: undefined,
-    stoppingSinceMs: undefined,
+    terminatingSinceMs: undefined,
     needsConfirmation: undefined,
   })
   return true

@@ -1,7 +1,7 @@
 /** Decides when a stop has taken effect, and records the stops of single replicas. See docs/design/stops.md. Pure. */
 import { ServiceStop, TaskState, type LocalOrder, type Service, type Task } from '../../../proto/gen/objects.ts'
 import { isFinished } from '../../shared/service-spec/process.ts'
-import { findStopOrder, isStoppedTask, toSlotKey, staysStopped } from '../../shared/service-spec/stops.ts'
+import { findStopOrder, isHalted, toSlotKey, staysStopped } from '../../shared/service-spec/stops.ts'
 import type { ReadView, WriteView } from '../store/index.ts'
 import { staysFinished, withFurtherRuns, withRepeat } from './exit-marks.ts'
 import { mayUserStart } from './grants.ts'
@@ -22,7 +22,7 @@ export function canHalt({ supervision }: Task): boolean {
  */
 function mayHaveProcess(task: Task, orderId: string): boolean {
   if (!mayRun(task)) return false
-  if (!isStoppedTask(task) || stateOf(task) > TaskState.READY) return true
+  if (!isHalted(task) || stateOf(task) > TaskState.READY) return true
   // Such a task can be a stopped one only if it has never been allowed to start.
   if (!canHalt(task)) return false
   return orderId !== '' && task.status?.confirmedStopId !== orderId

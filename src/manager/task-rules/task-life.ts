@@ -7,7 +7,7 @@ import {
   type Node,
   type Task,
 } from '../../../proto/gen/objects.ts'
-import { STOPPING_TIMES_LEVEL } from '../../shared/base/feature-level.ts'
+import { TERMINATION_TIMES_LEVEL } from '../../shared/base/feature-level.ts'
 import type { WriteView } from '../store/contract.ts'
 import { findBlockingCondition } from '../../shared/causes/conditions.ts'
 import { findTaskCause } from '../../shared/causes/tasks.ts'
@@ -28,7 +28,7 @@ export function isDead(task: Task): boolean {
   return stateOf(task) > TaskState.RUNNING
 }
 
-/** Returns true if the task ended without being told to stop (SHUTDOWN) and without losing its node (ORPHANED). */
+/** Returns true if the task ended without being terminated (SHUTDOWN) and without losing its node (ORPHANED). */
 export function endedByItself(task: Task): boolean {
   const state = stateOf(task)
   return isDead(task) && state !== TaskState.SHUTDOWN && state !== TaskState.ORPHANED
@@ -122,16 +122,16 @@ export function isDrained(node: Node | undefined): boolean {
   return node?.spec?.availability === NodeAvailability.DRAIN
 }
 
-/** Returns the task with another desired state, and with the time of the first order to stop. */
+/** Returns the task with another desired state, and with the time of the first order to terminate. */
 export function withDesiredState(task: Task, desiredState: TaskState, view: WriteView): Task {
-  const beginsToStop = task.desiredState <= TaskState.COMPLETE && desiredState > TaskState.COMPLETE
-  const isRecorded = beginsToStop && (view.cluster()?.featureLevel ?? 0) >= STOPPING_TIMES_LEVEL
-  return { ...task, desiredState, ...(isRecorded && { stoppingSinceMs: view.nowMs }) }
+  const beginsToTerminate = task.desiredState <= TaskState.COMPLETE && desiredState > TaskState.COMPLETE
+  const isRecorded = beginsToTerminate && (view.cluster()?.featureLevel ?? 0) >= TERMINATION_TIMES_LEVEL
+  return { ...task, desiredState, ...(isRecorded && { terminatingSinceMs: view.nowMs }) }
 }
 
-/** Returns when a task was told to stop. Below `STOPPING_TIMES_LEVEL`, only the task's last change is known. */
-export function stoppingSinceMsOf(task: Task): number {
-  return task.stoppingSinceMs ?? task.meta?.updatedAtMs ?? 0
+/** Returns when a task was terminated. Below `TERMINATION_TIMES_LEVEL`, only the task's last change is known. */
+export function terminatingSinceMsOf(task: Task): number {
+  return task.terminatingSinceMs ?? task.meta?.updatedAtMs ?? 0
 }
 
 export function createdAtMs(task: Task): number {

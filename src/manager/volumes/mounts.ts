@@ -12,7 +12,7 @@ import {
 } from '../../../proto/gen/objects.ts'
 import { hasCode } from '../../shared/base/errors.ts'
 import { expandTemplate } from '../../shared/service-spec/templates.ts'
-import { isStoppedTask } from '../../shared/service-spec/stops.ts'
+import { isHalted } from '../../shared/service-spec/stops.ts'
 import { volumeKeys, type ReadView } from '../store/index.ts'
 import { traitsOf } from './drivers.ts'
 
@@ -79,7 +79,7 @@ export function keepsData(service: Service): boolean {
 /** Returns the paths that the image of a running or stopped task declares as volumes. */
 export function listImageVolumes(view: ReadView, { id }: Service): readonly string[] {
   const [running] = view.tasks({ serviceId: id, desiredState: TaskState.RUNNING })
-  const task = running ?? [...view.tasks({ serviceId: id })].find(isStoppedTask)
+  const task = running ?? [...view.tasks({ serviceId: id })].find(isHalted)
   return task?.status?.container?.imageVolumes?.split(',') ?? []
 }
 

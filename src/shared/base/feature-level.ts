@@ -38,7 +38,7 @@ export const REPEATS_LEVEL = 13
 export const ISOLATED_FAILURES_LEVEL = 13
 
 /** From this level on, a task records when it was told to stop. Earlier managers would drop that. */
-export const STOPPING_TIMES_LEVEL = 13
+export const TERMINATION_TIMES_LEVEL = 13
 
 /** An agent of this level can be told to keep the assignments that its manager cannot compute. */
 export const KEPT_ASSIGNMENTS_LEVEL = 13

@@ -4,7 +4,7 @@
  */
 import { RestartCondition, type Service, type Task } from '../../../proto/gen/objects.ts'
 import type { ProblemList } from '../../../proto/gen/status.ts'
-import { findStopOrder, isStoppedTask, toSlotKey } from '../service-spec/stops.ts'
+import { findStopOrder, isHalted, toSlotKey } from '../service-spec/stops.ts'
 import type { CheckedService, StatusFacts, WaitingStart } from './facts.ts'
 import { listFaultCauses } from './faults.ts'
 import { createFinding, toServiceSubject, type ProblemFinding } from './finding.ts'
@@ -95,7 +95,7 @@ function findStopAfterReboot(facts: StatusFacts, { service, slots }: CheckedServ
   }
   const task = slots
     .flat()
-    .filter((each) => isStoppedTask(each) && isMeantToStayStopped(service, each))
+    .filter((each) => isHalted(each) && isMeantToStayStopped(service, each))
     .find((each) => each.supervision?.condition === RestartCondition.ANY && hasOutlastedReboot(each))
   if (task === undefined) return undefined
   const subject = toServiceSubject(service)

@@ -18,7 +18,7 @@ export function findStopOrder({ stop }: Pick<Service, 'stop'>, slotKey: string):
 export const staysStopped = ({ stop }: Pick<Service, 'stop'>): boolean => stop !== undefined && stop.start === undefined
 
 /** Returns true if the task belongs to a stopped replica, and keeps that replica's container. */
-export function isStoppedTask({ stop, desiredState, status }: Task): boolean {
+export function isHalted({ stop, desiredState, status }: Task): boolean {
   const hasEnded = (status?.state ?? TaskState.NEW) > TaskState.RUNNING
   return stop !== undefined && desiredState === TaskState.READY && !hasEnded
 }

@@ -12,7 +12,7 @@ import { nameOf } from '../../../shared/service-spec/lookups.ts'
 import type { Excess } from '../../../shared/api-types/users.ts'
 import { conflict, hasCode } from '../../../shared/base/errors.ts'
 import { ownerOf } from '../../../shared/base/stack-labels.ts'
-import { isStoppedTask } from '../../../shared/service-spec/stops.ts'
+import { isHalted } from '../../../shared/service-spec/stops.ts'
 import { containerName } from '../../../shared/service-spec/templates.ts'
 import { listOneOffTasks, type OneOffTask } from '../../facts/service-state.ts'
 import { listOwned } from '../../facts/stack-index.ts'
@@ -51,7 +51,7 @@ export function listOffenders(
   })
   const covered = new Set(services.map(({ service }) => service.id))
   // A stopped replica may keep its container, if `preventRevokedStart` replaces it at its start.
-  const waits = (task: Task): boolean => isStoppedTask(task) && stateOf(task) <= TaskState.READY
+  const waits = (task: Task): boolean => isHalted(task) && stateOf(task) <= TaskState.READY
   const others = tasks.filter((task) => !covered.has(task.serviceId) && !waits(task))
   return [...services.filter(({ service }) => !isStopped(view, service)), ...listTaskOffenders(view, account, others)]
 }

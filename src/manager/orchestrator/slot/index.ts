@@ -12,7 +12,7 @@ import { findRevivable } from '../../task-rules/revival.ts'
 import { hasAnnouncedShutdown, isAwayForReboot } from '../../task-rules/shutdown.ts'
 import { createdAtMs, hasNodeFault, isBlockedByNode, isLost, isStuck } from '../../task-rules/task-life.ts'
 import { isUnplaced, newestFirst, stateOf } from '../../task-rules/task-life.ts'
-import { stopStep, type StoreStep } from '../steps.ts'
+import { terminationStep, type StoreStep } from '../steps.ts'
 import type { SlotDecision, SlotInput } from './contract.ts'
 import { assertInvariants } from './invariants.ts'
 import { createReplacement, findCause, mayReplace, needsTurn, showsReadinessBySockets } from './replacement.ts'
@@ -53,7 +53,7 @@ const UNCHANGED: SlotDecision = {
 export function decideSlot(input: SlotInput): SlotDecision {
   const roles = assignRoles(input)
   const decision = decideState(findState(input, roles), input, roles)
-  const steps = [...listHalts(input, roles), ...listEnds(input, roles), ...decision.steps]
+  const steps = [...listHalts(input, roles), ...listTerminations(input, roles), ...decision.steps]
   assertInvariants(input, steps)
   const awaitsNode = roles.fit.some((task) => isLost(input.nodeOf(task)) && input.awaitsNode?.(task) === true)
   const recheckAtMs = awaitsNode ? input.nowMs + RECHECK_MS : undefined
@@ -108,7 +108,7 @@ function listHalts({ stop, nowMs }: SlotInput, { fit, leaving, unusable }: Roles
 }
 
 /** Returns the steps for the tasks that have no future, whatever the state of the slot is. */
-function listEnds(input: SlotInput, { fit, failed, lost, needless, unusable }: Roles): readonly StoreStep[] {
+function listTerminations(input: SlotInput, { fit, failed, lost, needless, unusable }: Roles): readonly StoreStep[] {
   // A node that is down may only be cut off. If it returns before the replacement has a node, nothing restarts.
   const isGivenUp = (task: Task): boolean => {
     if (!mayReturn(task, input)) return true
@@ -120,12 +120,12 @@ function listEnds(input: SlotInput, { fit, failed, lost, needless, unusable }: R
   return [
     ...gone.map(({ id }): StoreStep => ({ type: 'desire', taskId: id, state: TaskState.SHUTDOWN })),
     ...needless.map(({ id }): StoreStep => ({ type: 'desire', taskId: id, state: TaskState.REMOVE })),
-    ...unusable.map((task) => stopStep(task, TaskState.SHUTDOWN, input.nowMs)),
+    ...unusable.map((task) => terminationStep(task, TaskState.SHUTDOWN, input.nowMs)),
   ]
 }
 
 function decideEmpty({ tasks, isDirty, job }: SlotInput): SlotDecision {
-  // A supervised task that a drain has stopped keeps its slot, because `restart: "no"` forbids a second run.
+  // A supervised task that a drain has terminated keeps its slot, because `restart: "no"` forbids a second run.
   const keepsSlot = ({ withdrawing, afterWithdrawal, supervision }: Task): boolean =>
     !withdrawing || (supervision !== undefined && afterWithdrawal === TaskState.SHUTDOWN)
   const [newest] = tasks.filter((task) => task.desiredState < TaskState.REMOVE && keepsSlot(task)).sort(newestFirst)
@@ -138,7 +138,7 @@ function decideEmpty({ tasks, isDirty, job }: SlotInput): SlotDecision {
 function decideEnding(cause: Task, input: SlotInput, { fit, leaving }: Roles): SlotDecision {
   const steps = leaving
     .filter((task) => ['free', 'stranded', 'moving'].includes(input.standingOf(task)))
-    .map((task) => stopStep(task, TaskState.SHUTDOWN, input.nowMs))
+    .map((task) => terminationStep(task, TaskState.SHUTDOWN, input.nowMs))
   return { ...UNCHANGED, steps, outdated: input.isDirty(fit[0] ?? cause) }
 }
 

@@ -7,12 +7,12 @@
 import { TaskState, type Task } from '../../../../proto/gen/objects.ts'
 import { isHeldBack } from '../../../shared/service-spec/databases.ts'
 import { hasProcess } from '../../../shared/service-spec/process.ts'
-import { isStoppedTask } from '../../../shared/service-spec/stops.ts'
+import { isHalted } from '../../../shared/service-spec/stops.ts'
 import { belongsOn } from '../../placement/index.ts'
 import { isAwayForReboot } from '../../task-rules/shutdown.ts'
 import { createdAtMs, isBlockedByNode, isDrained, isStuck } from '../../task-rules/task-life.ts'
 import { isUnplaced, newestFirst, shouldRun, stateOf } from '../../task-rules/task-life.ts'
-import { stopStep, type StoreStep } from '../steps.ts'
+import { terminationStep, type StoreStep } from '../steps.ts'
 import type { SlotInput } from './contract.ts'
 import { isReady, mayReturn } from './roles.ts'
 import { findExitDeadlineMs, findReadyDeadlineMs, isInTheWay } from './waits.ts'
@@ -32,14 +32,14 @@ export function decideSuccession(input: SlotInput, kept: Task, outgoing: readonl
     old.reportsSockets === true && old.status?.links?.sockets === undefined && isReady(old, input)
   if (input.nowMs < countDeadlineMs && outgoing.some(lacksCount)) return { steps: [], wakeAtMs: countDeadlineMs }
 
-  const retirements = outgoing
-    .filter((old) => mayRetire(old, kept, input))
-    .map((old) => stopStep(old, TaskState.SHUTDOWN, input.nowMs))
+  const terminations = outgoing
+    .filter((old) => mayTerminate(old, kept, input))
+    .map((old) => terminationStep(old, TaskState.SHUTDOWN, input.nowMs))
   const start = decideStart(input, kept)
   const keptWaits = kept.desiredState === TaskState.READY && start.steps.length === 0
-  const needsOldTask = retirements.length === 0 && (keptWaits || startsFirst(kept, input))
+  const needsOldTask = terminations.length === 0 && (keptWaits || startsFirst(kept, input))
   const resumptions = needsOldTask ? outgoing.flatMap((old) => decideResumption(input, old, kept)) : []
-  return { steps: [...retirements, ...resumptions, ...start.steps], wakeAtMs: start.wakeAtMs }
+  return { steps: [...terminations, ...resumptions, ...start.steps], wakeAtMs: start.wakeAtMs }
 }
 
 /** Returns true if the task may run beside the tasks that it replaces. */
@@ -53,8 +53,8 @@ export function startsFirst({ predecessor, exclusive }: Task, { tasks, startFirs
   return startFirst || hasBegunSo
 }
 
-/** Returns true if the old task may stop in favour of the task that stays. The first rule that applies decides. */
-function mayRetire(old: Task, kept: Task, input: SlotInput): boolean {
+/** Returns true if the old task may be terminated in favour of the task that stays. The first rule that applies decides. */
+function mayTerminate(old: Task, kept: Task, input: SlotInput): boolean {
   const standing = input.standingOf(old)
   // The move of its volumes says when it stops.
   if (standing === 'moving') return false
@@ -121,7 +121,7 @@ function decideStart(input: SlotInput, kept: Task): Progress {
 
 /** Starts an old task whose stop has ended. Its replacement may wait for hours, while their volumes are copied. */
 function decideResumption(input: SlotInput, old: Task, kept: Task): readonly StoreStep[] {
-  if (!isStoppedTask(old) || !mayStart(old, input)) return []
+  if (!isHalted(old) || !mayStart(old, input)) return []
   const hasRival = input.tasks.some((task) => task !== old && task !== kept && isInTheWay(task, input))
   return hasRival ? [] : [toStart(old, input)]
 }

@@ -3,14 +3,14 @@ import { TaskState, type Task } from '../../../../proto/gen/objects.ts'
 import { findBlockingCondition } from '../../../shared/causes/conditions.ts'
 import { READY_TIMEOUT_MS } from '../../task-rules/departure.ts'
 import { OLD_TASK_WAIT_MS } from '../../task-rules/restart.ts'
-import { createdAtMs, isLost, mayRun, shouldRun, stateOf, stoppingSinceMsOf } from '../../task-rules/task-life.ts'
+import { createdAtMs, isLost, mayRun, shouldRun, stateOf, terminatingSinceMsOf } from '../../task-rules/task-life.ts'
 import type { SlotInput } from './contract.ts'
 
 /** Returns true if the task may still run on a reachable node, so that a stop-first successor must not start. */
 export function isInTheWay(task: Task, input: SlotInput): boolean {
   const { nodeOf, standingOf, job, nowMs } = input
   if (!mayRun(task) || isLost(nodeOf(task))) return false
-  // An unhealthy node may never confirm the stop. Only a task that can still change data is worth the wait.
+  // An unhealthy node may never confirm the exit. Only a task that can still change data is worth the wait.
   if (task.desiredState > TaskState.COMPLETE && findBlockingCondition(nodeOf(task)) !== undefined) {
     const mayChangeData = job || (task.exclusive && standingOf(task) !== 'without-data')
     if (!mayChangeData) return false
@@ -19,28 +19,28 @@ export function isInTheWay(task: Task, input: SlotInput): boolean {
 }
 
 /**
- * Returns when to stop waiting for a task's exit; Infinity until it has been told to stop. Its node has killed it long
+ * Returns when to stop waiting for a task's exit; Infinity until it has been terminated. Its node has killed it long
  * before that. The wait counts from the order, so no report of that node prolongs it.
  */
 export function findExitDeadlineMs(task: Task, { graceMsOf }: SlotInput): number {
   if (task.desiredState <= TaskState.COMPLETE) return Infinity
-  return stoppingSinceMsOf(task) + graceMsOf(task) + OLD_TASK_WAIT_MS
+  return terminatingSinceMsOf(task) + graceMsOf(task) + OLD_TASK_WAIT_MS
 }
 
 /**
  * Returns when the service stops waiting for a task to become ready. The time counts from the moment at which the task
- * could start, and does not run while an old task is still stopping. Nothing waits for the first task of a slot.
+ * could start, and does not run while an old task is still terminating. Nothing waits for the first task of a slot.
  */
 export function findReadyDeadlineMs(task: Task, input: SlotInput): number {
   const hasRival = input.tasks.some((each) => each !== task && shouldRun(each))
   const unreadySinceMs = task.unreadySinceMs ?? (hasRival ? createdAtMs(task) : undefined)
   if (unreadySinceMs === undefined) return -Infinity
   if (task.predecessor?.overlaps === true) return unreadySinceMs + READY_TIMEOUT_MS
-  const stopped = input.tasks.filter((each) => !shouldRun(each))
-  const stopping = stopped.filter((each) => isInTheWay(each, input))
-  if (stopping.length > 0) return Math.max(...stopping.map((each) => findExitDeadlineMs(each, input)))
+  const terminated = input.tasks.filter((each) => !shouldRun(each))
+  const exiting = terminated.filter((each) => isInTheWay(each, input))
+  if (exiting.length > 0) return Math.max(...exiting.map((each) => findExitDeadlineMs(each, input)))
   // An exit that is reported after its deadline has not kept this task from starting.
-  const exitsMs = stopped
+  const exitsMs = terminated
     .filter((each) => stateOf(each) === TaskState.SHUTDOWN)
     .map((each) => Math.min(each.status?.appliedAtMs ?? 0, findExitDeadlineMs(each, input)))
   return Math.max(unreadySinceMs, ...exitsMs) + READY_TIMEOUT_MS

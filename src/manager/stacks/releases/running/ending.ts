@@ -7,7 +7,7 @@ import { findTaskCause } from '../../../../shared/causes/tasks.ts'
 import { endImages } from '../../images/index.ts'
 import { checkUnused } from '../../../control/networks.ts'
 import { shorten } from '../../../history/changes.ts'
-import { createdAtMs, isLost, shouldRun, mayRun, stateOf, stoppingSinceMsOf } from '../../../task-rules/task-life.ts'
+import { createdAtMs, isLost, shouldRun, mayRun, stateOf, terminatingSinceMsOf } from '../../../task-rules/task-life.ts'
 import { isPaused } from '../../../task-rules/update-status.ts'
 import { removeService } from '../../../task-rules/service-versions.ts'
 import { listOneOffTasks } from '../../../facts/service-state.ts'
@@ -371,7 +371,7 @@ const isStopping = ({ view, nowMs }: Run, task: Task): boolean =>
   mayRun(task) &&
   !shouldRun(task) &&
   !isLost(view.get('node', task.nodeId)) &&
-  nowMs - stoppingSinceMsOf(task) < STOP_LIMIT_MS
+  nowMs - terminatingSinceMsOf(task) < STOP_LIMIT_MS
 
 function fail(run: Run, step: ReleaseStep, why: string): void {
   run.end(step, StepState.FAILED)
