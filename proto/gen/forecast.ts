@@ -29,7 +29,7 @@ export interface Forecast {
   readonly isComplete: boolean;
 }
 
-/** A service that would have no ready task for a while. */
+/** A service that would have no serving task for a while. */
 export interface ServicePause {
   readonly name: string;
   /** Follows the name in a sentence: how long, and why. */

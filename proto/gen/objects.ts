@@ -2056,10 +2056,10 @@ export interface Task {
     | undefined;
   /**
    * The next three only improve the pace of moves and updates, so an earlier version may drop them.
-   * When its replica last ceased to be ready, or began to be replaced. The other replicas wait only for a limited time
-   * after that. Absent until the first task of a slot has been ready.
+   * When its replica last ceased to serve, or began to be replaced. The other replicas wait only for a limited time
+   * after that. Absent until the first task of a slot has served.
    */
-  readonly unreadySinceMs?:
+  readonly notServingSinceMs?:
     | number
     | undefined;
   /** It replaces tasks that had no node, or whose node was down. No update waits until it has one. */
@@ -14895,7 +14895,7 @@ function createBaseTask(): Task {
     stopTimeoutSeconds: undefined,
     needsConfirmation: undefined,
     isMoveCandidate: undefined,
-    unreadySinceMs: undefined,
+    notServingSinceMs: undefined,
     hadNoNode: undefined,
     reportsSockets: undefined,
     terminatingSinceMs: undefined,
@@ -15041,8 +15041,8 @@ export const Task = {
     if (message.isMoveCandidate !== undefined) {
       writer.uint32(1368).bool(message.isMoveCandidate);
     }
-    if (message.unreadySinceMs !== undefined) {
-      writer.uint32(4480).int64(message.unreadySinceMs);
+    if (message.notServingSinceMs !== undefined) {
+      writer.uint32(4480).int64(message.notServingSinceMs);
     }
     if (message.hadNoNode !== undefined) {
       writer.uint32(4488).bool(message.hadNoNode);
@@ -15389,7 +15389,7 @@ export const Task = {
             break;
           }
 
-          message.unreadySinceMs = safeInteger(reader.int64() as unknown as number);
+          message.notServingSinceMs = safeInteger(reader.int64() as unknown as number);
           continue;
         case 561:
           if (tag !== 4488) {
@@ -15506,7 +15506,7 @@ export const Task = {
     message.stopTimeoutSeconds = object.stopTimeoutSeconds ?? undefined;
     message.needsConfirmation = object.needsConfirmation ?? undefined;
     message.isMoveCandidate = object.isMoveCandidate ?? undefined;
-    message.unreadySinceMs = object.unreadySinceMs ?? undefined;
+    message.notServingSinceMs = object.notServingSinceMs ?? undefined;
     message.hadNoNode = object.hadNoNode ?? undefined;
     message.reportsSockets = object.reportsSockets ?? undefined;
     message.terminatingSinceMs = object.terminatingSinceMs ?? undefined;

@@ -88,12 +88,12 @@ function toRoutedContainer(
     return { facts, labels, read: () => (source ??= { ...facts, declarations: declare() }) }
   })
   const address = addressOf(container, labels['traefik.docker.network'] ?? '', isOverlay)
-  const isReady = container.State === 'running' && !/unhealthy|health: starting/.test(container.Status)
+  const isServing = container.State === 'running' && !/unhealthy|health: starting/.test(container.Status)
   return {
     id: container.Id,
     name,
     originWith,
-    endpoints: isReady && address !== undefined ? [{ name, ...address }] : [],
+    endpoints: isServing && address !== undefined ? [{ name, ...address }] : [],
   }
 }
 

@@ -1,5 +1,5 @@
 /**
- * Checks after each commit that a service gives up no more ready replicas than its limit allows.
+ * Checks after each commit that a service gives up no more serving replicas than its limit allows.
  *
  * It knows only what a user could observe: the states of tasks and nodes, and the time. So it shares no rule with the
  * orchestrator. Where it cannot know whether a slot still counts, it does not count it.
@@ -9,11 +9,11 @@ import type { Commit, ReadView } from '../../src/manager/store/index.ts'
 
 /** A slot that has been in trouble for this long no longer holds up the others. The margin is for the agents' delay. */
 const DEADLINE_MS = 5 * 60_000 - 1_000
-/** Trouble has ended when the slot has been ready for this long. */
+/** Trouble has ended when the slot has been serving for this long. */
 const STEADY_MS = 61_000
 
 interface SlotHistory {
-  /** When it ceased to have exactly one task, which is ready. */
+  /** When it ceased to have exactly one task, which is serving. */
   troubleSinceMs: number | undefined
   steadySinceMs: number | undefined
 }
@@ -23,9 +23,9 @@ const isActive = (task: Task): boolean =>
 
 export class MovesChecker {
   readonly violations = new Set<string>()
-  /** How often a ready replica began to be replaced. */
+  /** How often a serving replica began to be replaced. */
   turns = 0
-  /** By service id and slot. A slot has an entry once it has been ready. */
+  /** By service id and slot. A slot has an entry once it has been serving. */
   readonly #slots = new Map<string, SlotHistory>()
 
   check(view: ReadView, { changes, index }: Commit, nowMs: number): void {
@@ -34,12 +34,14 @@ export class MovesChecker {
     )
     for (const service of view.list('service')) {
       const slots = Map.groupBy(view.tasks({ serviceId: service.id }), ({ slot }) => slot)
-      const isReady = (task: Task): boolean =>
+      const isServing = (task: Task): boolean =>
         isActive(task) && task.status?.state === TaskState.RUNNING && isUp(view, task)
       const isTurn = (tasks: readonly Task[]): boolean => {
         const older = tasks.filter((task) => !created.some(({ id }) => id === task.id))
         const hasFailure = changes.some(({ object }) => older.some((task) => task.id === object.id && !isActive(task)))
-        return older.length < tasks.length && !hasFailure && older.filter(isActive).length === 1 && older.some(isReady)
+        return (
+          older.length < tasks.length && !hasFailure && older.filter(isActive).length === 1 && older.some(isServing)
+        )
       }
       const turns = [...slots.values()].filter(isTurn).length
       // The orchestrator cannot have seen what the scheduler has written in the same commit.
@@ -55,11 +57,11 @@ export class MovesChecker {
         this.violations.add(
           `at index ${index}, ${service.spec?.annotations?.name} gave up ${turns} replicas while the slots ${others.map(([slot]) => slot).join()} were not ready; its limit is ${limit}`,
         )
-      for (const [slot, tasks] of slots) this.#record(`${service.id}/${slot}`, tasks, isReady, nowMs)
+      for (const [slot, tasks] of slots) this.#record(`${service.id}/${slot}`, tasks, isServing, nowMs)
     }
   }
 
-  /** Returns true if the slot has been ready before, and its next task is on a node but not ready yet. */
+  /** Returns true if the slot has been serving before, and its next task is on a node but not serving yet. */
   #isRecovering(view: ReadView, service: Service, slot: number, tasks: readonly Task[], nowMs: number): boolean {
     const history = this.#slots.get(`${service.id}/${slot}`)
     if (history === undefined || nowMs - (history.troubleSinceMs ?? nowMs) >= DEADLINE_MS) return false
@@ -68,7 +70,7 @@ export class MovesChecker {
     return newest !== undefined && state >= TaskState.ASSIGNED && state < TaskState.RUNNING && isUp(view, newest)
   }
 
-  #record(key: string, tasks: readonly Task[], isReady: (task: Task) => boolean, nowMs: number): void {
+  #record(key: string, tasks: readonly Task[], isServing: (task: Task) => boolean, nowMs: number): void {
     if (
       tasks.every(({ desiredState, afterWithdrawal }) => [desiredState, afterWithdrawal].includes(TaskState.REMOVE))
     ) {
@@ -76,7 +78,7 @@ export class MovesChecker {
       return
     }
     const active = tasks.filter(isActive)
-    const isSteady = active.length === 1 && active.every(isReady)
+    const isSteady = active.length === 1 && active.every(isServing)
     const history = this.#slots.get(key) ?? (isSteady ? { troubleSinceMs: undefined, steadySinceMs: nowMs } : undefined)
     if (history === undefined) return
     this.#slots.set(key, history)

@@ -9,7 +9,7 @@ import { serviceHandlers } from '../../src/manager/control/services.ts'
 import { createOrchestration, ShutdownLoop } from '../../src/manager/orchestrator/index.ts'
 import { createScheduler } from '../../src/manager/scheduler/index.ts'
 import type { LeaderLoop, ReadView, WriteView } from '../../src/manager/store/index.ts'
-import { findUnreadySinceMs } from '../../src/manager/task-rules/departure.ts'
+import { findNotServingSinceMs } from '../../src/manager/task-rules/departure.ts'
 import { isDead, isLost, mayRun, shouldRun, stateOf } from '../../src/manager/task-rules/task-life.ts'
 import { FEATURE_LEVEL } from '../../src/shared/base/feature-level.ts'
 import { silentLogger } from '../../src/shared/base/logger.ts'
@@ -246,7 +246,8 @@ export class MovesRun {
       appliedAtMs: nowMs,
       error: state === TaskState.FAILED ? 'crashed' : '',
     })
-    if (!isDead(task)) view.update('task', { ...task, status, unreadySinceMs: findUnreadySinceMs(task, state, nowMs) })
+    if (!isDead(task))
+      view.update('task', { ...task, status, notServingSinceMs: findNotServingSinceMs(task, state, nowMs) })
   }
 }
 

@@ -66,7 +66,7 @@ interface PlacedChoice extends Choice, Pick<Volume, 'suppliedBy'> {
   readonly node: Node
 }
 
-const isReady = (node: Node | undefined): node is Node => node?.status?.state === NodeState.READY
+const isNodeReady = (node: Node | undefined): node is Node => node?.status?.state === NodeState.READY
 const hostnameOf = (node: Node): string => node.description?.hostname ?? node.id
 
 /**
@@ -89,7 +89,7 @@ export function startRestore(
     const { replaced, name, node, kind, origin } = choice
     const volumeId = replaced?.id ?? newId()
     const hasData = replaced !== undefined && replaced.dataId !== '' && !replaced.missing
-    const fenced = !hasData || !isReady(view.get('node', replaced.nodeId))
+    const fenced = !hasData || !isNodeReady(view.get('node', replaced.nodeId))
     if (hasData && fenced) refuseBeforeFailover(view, replaced)
     if (!request.dryRun) {
       if (replaced) endHopeless(view, volumeId, nowMs)
@@ -172,7 +172,7 @@ function planRestore(view: ReadView, request: StartRestoreRequest, named: Node |
   for (const choice of placed) {
     const { node, labels, isDump } = choice
     const here = placed.filter((other) => other.node.id === node.id)
-    const obstacle = isReady(node)
+    const obstacle = isNodeReady(node)
       ? (obstacleOn(view, node, here) ?? findSeparation(view, choice, here))
       : 'it is not ready'
     if (obstacle !== undefined)
@@ -224,7 +224,7 @@ function findRestorer(view: ReadView, { deployerId }: StartRestoreRequest): Depl
  * @throws failed-precondition `failover-first` if a node that is ready and not excluded has a copy
  */
 function refuseBeforeFailover(view: ReadView, { id, name, hostname, replication }: Volume): void {
-  if (!replication?.copies.some(({ nodeId, excluded }) => !excluded && isReady(view.get('node', nodeId)))) return
+  if (!replication?.copies.some(({ nodeId, excluded }) => !excluded && isNodeReady(view.get('node', nodeId)))) return
   throw failedPrecondition(
     'failover-first',
     `node ${hostname} cannot be reached, and may still serve volume ${name}; let a copy take over first ` +
@@ -240,7 +240,7 @@ function endHopeless(view: WriteView, volumeId: string, nowMs: number): void {
   const { operation, nodeId = '' } = view.get('volume', volumeId) ?? {}
   if (operation === undefined) return
   const needed = operation.fenced ? [operation.nodeId] : [operation.nodeId, nodeId]
-  if (!needed.every((id) => isReady(view.get('node', id))))
+  if (!needed.every((id) => isNodeReady(view.get('node', id))))
     abortOperation(view, operation.id, 'a backup is restored instead', nowMs, true)
 }
 
@@ -344,7 +344,7 @@ function chooseNode(view: ReadView, choices: readonly Choice[]): Node {
     )
   const load = (node: Node): number => view.byName('volume', volumeKeys.node(node.id)).length
   const [best] = [...view.list('node')]
-    .filter((node) => isReady(node) && obstacleOn(view, node, choices) === undefined)
+    .filter((node) => isNodeReady(node) && obstacleOn(view, node, choices) === undefined)
     .filter((node) => fits(node) || owns(node, [...volumes, ...siblings]) || node.role === NodeRole.MANAGER)
     .sort((left, right) => rank(right) - rank(left) || load(left) - load(right))
   if (best) return best
@@ -375,13 +375,13 @@ export function findDumpReader(view: ReadView, volume: Volume): DumpReader | und
 
 export function planRecovery(view: ReadView): RecoveryPlan {
   const lost = [...view.list('volume')].filter(
-    ({ nodeId, removing }) => !removing && !isReady(view.get('node', nodeId)),
+    ({ nodeId, removing }) => !removing && !isNodeReady(view.get('node', nodeId)),
   )
   const hasBackup = ({ id }: Volume): boolean => storedRepository(view, repositoryOf(id)).backups.length > 0
   // The volume of a global service belongs to its node, and is not needed without it.
   const isNeeded = (volume: Volume): boolean => usersOf(view, volume).some(({ slots }) => !slots.includes(GLOBAL_SLOT))
   const needed = lost.filter(isNeeded)
-  const ready = [...view.list('node')].filter(isReady)
+  const ready = [...view.list('node')].filter(isNodeReady)
   return {
     groups: groupVolumes(needed.filter(hasBackup)).map((group) => ({
       repositories: group.map(({ id }) => repositoryOf(id)),

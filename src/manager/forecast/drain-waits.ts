@@ -6,7 +6,7 @@ import { toPlainText } from '../../shared/base/safe-text.ts'
 import { slotInput } from '../orchestrator/slot-input.ts'
 import { decideSlot } from '../orchestrator/slot/index.ts'
 import { volumeKeys, type ReadView } from '../store/index.ts'
-import { findMoveLimit, listActiveTasks, READY_TIMEOUT_MS } from '../task-rules/departure.ts'
+import { findMoveLimit, listActiveTasks, SERVING_TIMEOUT_MS } from '../task-rules/departure.ts'
 import { findGraceMs } from '../task-rules/stop-timeout.ts'
 import { isDrained, isLost, isUnplaced, shouldRun, stateOf } from '../task-rules/task-life.ts'
 import { hostnameOf } from '../volumes/binding.ts'
@@ -73,7 +73,7 @@ function describeWait(view: ReadView, service: Service, tasks: readonly Task[], 
   const awaited = findAwaitedTask(view, service, nowMs)
   if (awaited === undefined) return `${name} to leave`
   const goal = isUnplaced(awaited) ? 'get a node' : `become ready on ${hostnameOf(view, awaited.nodeId)}`
-  return `${formatTask(awaited)} to ${goal} (at most ${READY_TIMEOUT_MS / 60_000} minutes)`
+  return `${formatTask(awaited)} to ${goal} (at most ${SERVING_TIMEOUT_MS / 60_000} minutes)`
 }
 
 /** Returns a task that holds up the service's other replicas, as the orchestrator decides that. */

@@ -1,4 +1,4 @@
-/** Decides which services would have no ready task for a while. Drains, reboots and failures share this rule. */
+/** Decides which services would have no serving task for a while. Drains, reboots and failures share this rule. */
 import type { ServicePause, TaskFate } from '../../../proto/gen/forecast.ts'
 import { NodeAvailability, RestartCondition, TaskState, type Service, type Task } from '../../../proto/gen/objects.ts'
 import { nameOf } from '../../shared/service-spec/lookups.ts'
@@ -12,22 +12,22 @@ import { standingOf } from '../volumes/index.ts'
 import { destinationOf } from '../volumes/operations.ts'
 import type { Scenario } from './scenario.ts'
 
-/** A service whose ready tasks are all on the scenario's nodes. */
+/** A service whose serving tasks are all on the scenario's nodes. */
 interface ExposedService {
   readonly service: Service
-  readonly ready: readonly Task[]
+  readonly serving: readonly Task[]
 }
 
 /** Call this before the nodes change in the draft. */
 export function listExposedServices(view: ReadView, nodeIds: readonly string[]): readonly ExposedService[] {
-  const isReady = (task: Task): boolean =>
+  const isServing = (task: Task): boolean =>
     shouldRun(task) && stateOf(task) === TaskState.RUNNING && !isLost(view.get('node', task.nodeId))
-  const tasks = nodeIds.flatMap((nodeId) => [...view.tasks({ nodeId })]).filter(isReady)
+  const tasks = nodeIds.flatMap((nodeId) => [...view.tasks({ nodeId })]).filter(isServing)
   return [...new Set(tasks.map(({ serviceId }) => serviceId))].flatMap((serviceId) => {
     const service = view.get('service', serviceId)
     if (service === undefined || effectiveMode(service)?.$case.endsWith('Job')) return []
-    const ready = [...view.tasks({ serviceId })].filter(isReady)
-    return ready.every(({ nodeId }) => nodeIds.includes(nodeId)) ? { service, ready } : []
+    const serving = [...view.tasks({ serviceId })].filter(isServing)
+    return serving.every(({ nodeId }) => nodeIds.includes(nodeId)) ? { service, serving } : []
   })
 }
 
@@ -46,42 +46,42 @@ export function forecastPauses(
   })
 }
 
-/** Returns why a service pauses although it gets new tasks, or undefined if one of its tasks is always ready. */
+/** Returns why a service pauses although it gets new tasks, or undefined if one of its tasks is always serving. */
 function describeMove(
   { draft, event }: Scenario,
-  { service, ready }: ExposedService,
+  { service, serving }: ExposedService,
   moves: readonly TaskFate[],
 ): string | undefined {
   const targets = [...new Set(moves.map(({ hostname }) => hostname))].join(', ')
   const restart = `is down while it restarts on ${targets}`
   if (event === 'failure') return `${restart}: no other node has a ready replica`
-  if (ready.every((task) => standingOf(draft, task) !== 'free'))
-    return ready.length === 1
+  if (serving.every((task) => standingOf(draft, task) !== 'free'))
+    return serving.length === 1
       ? `is down while the last changes of its data move to ${targets}`
       : `can be down while the last changes of its data move to ${targets}: replicas with volumes do not take turns`
   if (startsFirstInDeparture(draft, service)) return undefined
-  if (ready.length === 1) return `${restart}: it has one ready replica, and its order is stop-first`
+  if (serving.length === 1) return `${restart}: it has one ready replica, and its order is stop-first`
   // A replica with nowhere to go stops in its turn, and the next one need not wait for it.
   const limit = findMoveLimit(service)
-  if (ready.length > limit && moves.length >= limit) return undefined
+  if (serving.length > limit && moves.length >= limit) return undefined
   return `${restart}: its order is stop-first, and a parallelism of ${limit} lets all its replicas stop together`
 }
 
 /** Returns how long a service is down if none of its tasks gets another node, and why. */
 function describeOutage(
   { draft, event, obstacle }: Scenario,
-  { service, ready }: ExposedService,
+  { service, serving }: ExposedService,
   fates: readonly TaskFate[],
 ): string {
   // A drain gives a server a new task, whatever its restart policy is.
   const awaitsNode = event === 'drain' && fates.some(({ ends }) => !ends)
   if (findChosenCondition(service.spec) === RestartCondition.NONE && !awaitsNode)
     return 'ends, and its restart policy allows no new task'
-  if (ready.every(({ nodeId }) => draft.get('node', nodeId)?.spec?.availability === NodeAvailability.PAUSE))
+  if (serving.every(({ nodeId }) => draft.get('node', nodeId)?.spec?.availability === NodeAvailability.PAUSE))
     return 'is down until you activate the node: a paused node starts no task'
   const outage = `is down until the node is ${event === 'drain' ? 'active again' : 'back'}`
   if (obstacle !== undefined) return `${outage}: ${obstacle}`
-  const volumes = ready.flatMap(({ volumeIds }) => volumeIds.flatMap((id) => draft.get('volume', id) ?? []))
+  const volumes = serving.flatMap(({ volumeIds }) => volumeIds.flatMap((id) => draft.get('volume', id) ?? []))
   const staying = volumes.filter((volume) => destinationOf(volume) === volume.nodeId)
   if (staying.length === 0) return `${outage}: no other node can run it`
   const isReplicated = staying.every(({ replication }) => replication?.copies.some(({ excluded }) => !excluded))

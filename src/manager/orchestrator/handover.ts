@@ -2,7 +2,7 @@
 import { HandoverPhase, TaskState, type Handover, type Service, type Task } from '../../../proto/gen/objects.ts'
 import type { ReadView } from '../store/index.ts'
 import { findLinks, listDependentRoutes } from '../task-rules/route-needs.ts'
-import { isLost, isServing, shouldRun, stateOf } from '../task-rules/task-life.ts'
+import { isLost, mayGetConnections, shouldRun, stateOf } from '../task-rules/task-life.ts'
 
 interface Demand {
   readonly routeServiceIds: readonly string[]
@@ -45,7 +45,7 @@ export function planLeaving(view: ReadView, task: Task, to: TaskState): Handover
     other.id !== task.id &&
     other.stop === undefined &&
     stateOf(other) === TaskState.RUNNING &&
-    isServing(other) &&
+    mayGetConnections(other) &&
     shouldRun(other) &&
     !isLost(view.get('node', other.nodeId))
   const isLast = ![...view.tasks({ serviceId: task.serviceId })].some(stays)

@@ -84,7 +84,7 @@ function scaleDown(context: ModeContext, slotState: ServiceSlots): readonly Stor
     const hasData = keepsData(context.service) || context.service.identities !== undefined
     slotState.removals = hasData
       ? [...slots].sort((left, right) => left - right)
-      : removalOrder(slots, (slot) => findReadyPath(context, slotState.places.get(slot))).toReversed()
+      : removalOrder(slots, (slot) => findServingPath(context, slotState.places.get(slot))).toReversed()
   }
   for (let key = slotState.removals.pop(); key !== undefined; key = slotState.removals.pop()) {
     if (outlastsPause(context, slotState, key) || !slotState.occupied.delete(key)) continue
@@ -99,8 +99,8 @@ function scaleDown(context: ModeContext, slotState: ServiceSlots): readonly Stor
   return undefined
 }
 
-function findReadyPath({ view, service }: ModeContext, place: SlotState | undefined): SpreadPath | undefined {
-  const node = place?.running === true ? view.get('node', place.nodeId) : undefined
+function findServingPath({ view, service }: ModeContext, place: SlotState | undefined): SpreadPath | undefined {
+  const node = place?.isServing === true ? view.get('node', place.nodeId) : undefined
   return node && toSpreadPath(service.spec?.task, node)
 }
 

@@ -5,7 +5,7 @@ import { orderBySpread, type SpreadPath } from '../placement/index.ts'
 export interface SlotState {
   /** '' if the task has no node yet. */
   readonly nodeId: string
-  readonly running: boolean
+  readonly isServing: boolean
 }
 
 /** Marks the lowest free slot as occupied, and returns its number. */
@@ -18,16 +18,16 @@ export function takeFreeSlot(slots: { readonly occupied: Set<number | string>; l
 }
 
 /**
- * Returns the slots in the order of removal: first those without a ready task, then those whose removal keeps the
+ * Returns the slots in the order of removal: first those without a serving task, then those whose removal keeps the
  * service best spread. Between equal slots the highest number goes first.
  *
- * @param pathOf returns where the slot's ready task runs, or undefined if it has none
+ * @param pathOf returns where the slot's serving task runs, or undefined if it has none
  */
 export function removalOrder(
   slots: Iterable<number>,
   pathOf: (slot: number) => SpreadPath | undefined,
 ): readonly number[] {
   const paths = new Map([...Float64Array.from([...slots]).sort()].map((slot) => [slot, pathOf(slot)]))
-  const { ready = [], idle = [] } = Object.groupBy(paths.keys(), (slot) => (paths.get(slot) ? 'ready' : 'idle'))
-  return [...orderBySpread(ready, (slot) => paths.get(slot) ?? []), ...idle].reverse()
+  const { serving = [], idle = [] } = Object.groupBy(paths.keys(), (slot) => (paths.get(slot) ? 'serving' : 'idle'))
+  return [...orderBySpread(serving, (slot) => paths.get(slot) ?? []), ...idle].reverse()
 }

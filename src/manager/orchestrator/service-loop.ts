@@ -302,7 +302,7 @@ class ServiceLoop extends RoundLoop {
     for (const id of decision.lostIds ?? []) state.progress?.forget(id, updateConfigOf(service), nowMs)
   }
 
-  /** Lets as many ready tasks leave their nodes as the service can spare. Moves go before the update, so drains end. */
+  /** Lets as many serving tasks leave their nodes as the service can spare. Moves go before the update, so drains end. */
   #move(view: WriteView, service: Service, state: ServiceState, budget: Budget): boolean {
     const limit = findMoveLimit(service)
     if (state.queued.size === 0 || state.busy.size >= limit) return true
@@ -318,8 +318,8 @@ class ServiceLoop extends RoundLoop {
   #update(view: WriteView, service: Service, state: ServiceState, budget: Budget): boolean {
     const nowMs = this.#components.clock.wallMs()
     const { progress, outdated, incoming, busy, places } = state
-    const isReady = (key: SlotKey): boolean => places.get(key)?.running === true
-    const decision = decideUpdate({ service, progress, outdated, incoming, busy, isReady, nowMs })
+    const isServing = (key: SlotKey): boolean => places.get(key)?.isServing === true
+    const decision = decideUpdate({ service, progress, outdated, incoming, busy, isServing, nowMs })
     state.progress = decision.progress
     this.#setTimer(timerKey(service.id), decision.wakeAtMs)
     if (decision.service !== undefined) this.#apply(view, [{ type: 'service', service: decision.service }], budget)

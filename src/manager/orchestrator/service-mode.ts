@@ -17,9 +17,9 @@ export interface ServiceSlots {
   /** Jobs only: slots whose task has not ended. */
   readonly active: Set<SlotKey>
   readonly outdated: Set<SlotKey>
-  /** Slots whose ready task must leave its node, and waits for its turn. */
+  /** Slots whose serving task must leave its node, and waits for its turn. */
   readonly queued: Set<SlotKey>
-  /** Slots that count against the service's limit, because their task is on its way to become ready. */
+  /** Slots that count against the service's limit, because their task is on its way to serve. */
   readonly busy: Set<SlotKey>
   /** Slots that an update is replacing, with the new task. */
   readonly incoming: Map<SlotKey, { readonly id: string }>

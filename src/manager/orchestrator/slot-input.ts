@@ -15,7 +15,7 @@ import { isTaskDirty } from '../task-rules/dirty.ts'
 import { findStopOrder } from '../../shared/service-spec/stops.ts'
 import type { ModeContext } from './service-mode.ts'
 import { nodeTasks, slotTasks } from './slot-tasks.ts'
-import { isReady, type SlotInput } from './slot/index.ts'
+import { isServing, type SlotInput } from './slot/index.ts'
 import type { SlotKey } from './update.ts'
 import { isSameTask } from '../task-rules/same-spec.ts'
 import { isBeyondReturn, isStartFirst, isPaused } from '../task-rules/update-status.ts'
@@ -33,7 +33,7 @@ export function slotInput(context: ModeContext, key: SlotKey, hasTurn = false): 
   const { view, service } = context
   const input = toInput(context, key, slotTasks(view, service.id, key), (task) => view.get('node', task.nodeId))
   const isDueForReboot = (task: Task): boolean =>
-    input.departureOf(task) === 'reboot' && (hasTurn || !isReady(task, input))
+    input.departureOf(task) === 'reboot' && (hasTurn || !isServing(task, input))
   return withRebootStop(service, { ...input, hasTurn }, isDueForReboot)
 }
 

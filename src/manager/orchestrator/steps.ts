@@ -10,7 +10,7 @@ import {
 import type { TaskCause } from '../../shared/causes/tasks.ts'
 import type { WriteView } from '../store/index.ts'
 import { preventRevokedStart } from '../task-rules/grants.ts'
-import { isServing, withDesiredState } from '../task-rules/task-life.ts'
+import { mayGetConnections, withDesiredState } from '../task-rules/task-life.ts'
 import { withStopOrder } from '../task-rules/stops.ts'
 import { writeService } from '../task-rules/service-versions.ts'
 import { afterRollback, hadFinishedBefore } from '../task-rules/ended.ts'
@@ -78,7 +78,7 @@ const EXECUTORS: Executors = {
       const started = { ...task, desiredState: state, ...(awaitedSockets && { awaitedSockets }) }
       if (task.stop === undefined) return started
       if (state !== TaskState.RUNNING) return { ...started, handover: undefined }
-      return withJoining(view, { ...started, stop: undefined, unreadySinceMs: nowMs })
+      return withJoining(view, { ...started, stop: undefined, notServingSinceMs: nowMs })
     })
     preventRevokedStart(view, taskId)
   },
@@ -95,9 +95,9 @@ const EXECUTORS: Executors = {
   halt(view, { taskId, order, nowMs }) {
     changeTask(view, taskId, (task) => ({
       ...withStopOrder(task, order),
-      ...(isServing(task) ? { withdrawingSinceMs: nowMs } : { desiredState: TaskState.READY }),
+      ...(mayGetConnections(task) ? { withdrawingSinceMs: nowMs } : { desiredState: TaskState.READY }),
       // The routes that need the task hold their requests, as they do while it is replaced.
-      handover: order.isRestart && isServing(task) ? planLeaving(view, task, TaskState.SHUTDOWN) : undefined,
+      handover: order.isRestart && mayGetConnections(task) ? planLeaving(view, task, TaskState.SHUTDOWN) : undefined,
     }))
   },
   displace(view, { taskId }) {
@@ -180,7 +180,7 @@ export function applySteps(view: WriteView, steps: readonly StoreStep[]): void {
 
 /** Returns the step that terminates a task. A task that may receive connections is withdrawn first. */
 export function terminationStep(task: Task, to: TaskState, nowMs: number): StoreStep {
-  return isServing(task)
+  return mayGetConnections(task)
     ? { type: 'withdraw', taskId: task.id, to, nowMs }
     : { type: 'desire', taskId: task.id, state: to }
 }

@@ -81,8 +81,8 @@ export class UpdateProgress {
     return this.#byKey.has(key)
   }
 
-  /** Counts the slots that are not ready yet, or among `others`. A failure that the update tolerates holds no slot. */
-  countUnready(others: Iterable<SlotKey>): number {
+  /** Counts the slots that are not serving yet, or among `others`. A failure that the update tolerates holds no slot. */
+  countNotServing(others: Iterable<SlotKey>): number {
     const keys = new Set([...others].filter((key) => this.#byKey.get(key)?.failed !== true))
     for (const { key } of this.#starting) keys.add(key)
     return keys.size
@@ -224,10 +224,10 @@ export interface UpdateInput {
   readonly outdated: ReadonlySet<SlotKey>
   /** Replacements that are not running yet, by slot: from a previous leader's update, or for a task that has failed. */
   readonly incoming: ReadonlyMap<SlotKey, Pick<Task, 'id'>>
-  /** Slots whose task is on its way to become ready, for any reason. */
+  /** Slots whose task is on its way to serve, for any reason. */
   readonly busy: ReadonlySet<SlotKey>
-  /** Returns true if the slot has a ready task. */
-  isReady(key: SlotKey): boolean
+  /** Returns true if the slot has a serving task. */
+  isServing(key: SlotKey): boolean
   readonly nowMs: number
 }
 
@@ -267,21 +267,21 @@ export function decideUpdate(input: UpdateInput): UpdateDecision {
 }
 
 /**
- * Returns the slots to replace now. Those without a ready task go first, because that costs the service nothing. Ready
+ * Returns the slots to replace now. Those without a serving task go first, because that costs the service nothing. Serving
  * ones share the limit with moves and failures.
  */
 function chooseSlots(
-  { service, busy, isReady }: UpdateInput,
+  { service, busy, isServing }: UpdateInput,
   progress: UpdateProgress,
   left: readonly SlotKey[],
   workers: number,
 ): readonly SlotKey[] {
   if (workers === 0) return []
   const { parallelism } = updateConfigOf(service)
-  const unready = left.filter((key) => !isReady(key)).slice(0, workers)
-  const spare = parallelism === 0 ? Infinity : parallelism - progress.countUnready([...busy, ...unready])
-  const count = Math.max(0, Math.min(workers - unready.length, spare))
-  return [...unready, ...left.filter(isReady).slice(0, count)]
+  const notServing = left.filter((key) => !isServing(key)).slice(0, workers)
+  const spare = parallelism === 0 ? Infinity : parallelism - progress.countNotServing([...busy, ...notServing])
+  const count = Math.max(0, Math.min(workers - notServing.length, spare))
+  return [...notServing, ...left.filter(isServing).slice(0, count)]
 }
 
 function begin({ service, outdated, incoming, nowMs }: UpdateInput): UpdateProgress {

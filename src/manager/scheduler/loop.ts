@@ -295,10 +295,10 @@ function stillHolds(view: WriteView, task: Task, assignment: Assignment): boolea
 
 function assigned(task: Task, { nodeId, generic, preassigned }: Assignment, nowMs: number): Task {
   // A task that had no node can start only now. Waiting for memory does not renew the deadline of one that was killed.
-  const getsNewDeadline = task.unreadySinceMs !== undefined && isStuck(task) && !needsRoom(task)
+  const getsNewDeadline = task.notServingSinceMs !== undefined && isStuck(task) && !needsRoom(task)
   return {
     ...task,
-    ...(getsNewDeadline && { unreadySinceMs: nowMs }),
+    ...(getsNewDeadline && { notServingSinceMs: nowMs }),
     nodeId,
     assignedGenericResources: generic,
     status: {

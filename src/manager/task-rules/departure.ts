@@ -20,10 +20,10 @@ export type DepartureReason =
   /** Its machine shuts down, and a move costs it nothing. */
   | 'shutdown'
 
-/** How long the other replicas of a service wait for one that could start, but is not ready. */
-export const READY_TIMEOUT_MS = 5 * 60_000
+/** How long the other replicas of a service wait for one that could start, but is not serving. */
+export const SERVING_TIMEOUT_MS = 5 * 60_000
 
-/** A task that was ready for a shorter time keeps crashing, and gets no new deadline. */
+/** A task that was serving for a shorter time keeps crashing, and gets no new deadline. */
 const STABLE_MS = 60_000
 
 /** Returns why a task must leave its node. A task of a global service has no other node, and is never moved. */
@@ -37,7 +37,7 @@ export function findDeparture(view: ReadView, service: Service, task: Task): Dep
   return breaksConstraints(service, task, node) && standingOf(view, task) === 'free' ? 'constraint' : undefined
 }
 
-/** Returns how many ready replicas a service gives up at a time. Unlike in an update, a parallelism of 0 means one. */
+/** Returns how many serving replicas a service gives up at a time. Unlike in an update, a parallelism of 0 means one. */
 export function findMoveLimit({ spec }: Service): number {
   return Math.max(1, spec?.update?.parallelism ?? 1)
 }
@@ -87,10 +87,10 @@ export function listEarlyLeavers(view: ReadView, nodeId: string): readonly Task[
   })
 }
 
-/** Returns `Task.unready_since_ms` for a task that its node reports in a new state. */
-export function findUnreadySinceMs(task: Task, state: TaskState, nowMs: number): number | undefined {
-  const stopsBeingReady = stateOf(task) === TaskState.RUNNING && state !== TaskState.RUNNING
-  if (!stopsBeingReady || state === TaskState.SHUTDOWN) return task.unreadySinceMs
+/** Returns `Task.not_serving_since_ms` for a task that its node reports in a new state. */
+export function findNotServingSinceMs(task: Task, state: TaskState, nowMs: number): number | undefined {
+  const stopsServing = stateOf(task) === TaskState.RUNNING && state !== TaskState.RUNNING
+  if (!stopsServing || state === TaskState.SHUTDOWN) return task.notServingSinceMs
   const wasStable = nowMs - (task.status?.appliedAtMs ?? 0) >= STABLE_MS
-  return wasStable ? nowMs : (task.unreadySinceMs ?? nowMs)
+  return wasStable ? nowMs : (task.notServingSinceMs ?? nowMs)
 }

@@ -105,7 +105,7 @@ export function isStuck(task: Task): boolean {
 }
 
 /** Returns true if other nodes may send connections to the task. It must then be withdrawn before it stops. */
-export function isServing(task: Task): boolean {
+export function mayGetConnections(task: Task): boolean {
   if (!hasProcess(task.status)) return false
   return task.networks.length > 0 || (task.endpoint?.ports.length ?? 0) > 0
 }

@@ -133,10 +133,10 @@ export function unpreparedTasks(
   { nodeId }: VolumeOperation,
   volumes: readonly Volume[],
 ): readonly Task[] {
-  const isReady = (task: Task): boolean =>
+  const isPrepared = (task: Task): boolean =>
     task.nodeId === nodeId && isAlive(task) && (task.status?.state ?? TaskState.NEW) >= TaskState.READY
   return volumes
     .flatMap((volume) => tasksUsing(view, volume))
     .filter(isReplaceable)
-    .filter((task) => task.nodeId !== nodeId && isAlive(task) && !slotTasks(view, task).some(isReady))
+    .filter((task) => task.nodeId !== nodeId && isAlive(task) && !slotTasks(view, task).some(isPrepared))
 }

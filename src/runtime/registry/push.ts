@@ -84,13 +84,13 @@ const withoutIndex = ({ attestations: _, ...form }: ImageForm): ImageForm => ({ 
  */
 async function pushableForm(request: PushRequest, lease: Lease): Promise<ImageForm> {
   const { store, image } = request
-  const isReady = ({ layers }: ImageForm): boolean =>
+  const hasAllLayers = ({ layers }: ImageForm): boolean =>
     layers.every((layer) => isCompressed(layer) && store.content.has(layer.digest))
   const named = store.formOf(familiarString({ ...request.repository, tag: request.tag }), image)
-  const form = named !== undefined && isReady(named) ? named : (image.forms.find(isReady) ?? named)
+  const form = named !== undefined && hasAllLayers(named) ? named : (image.forms.find(hasAllLayers) ?? named)
   if (form === undefined) throw notFound('no-such-image', `image ${image.id} has no content`)
   for (const digest of digestsOf(form)) lease.blob(digest)
-  if (form === named && isReady(form)) return form
+  if (form === named && hasAllLayers(form)) return form
   const layers: OciDescriptor[] = []
   for (const layer of form.layers) layers.push(isCompressed(layer) ? layer : await compressed(store, layer, lease))
   return await store.makeForm(configDescriptor(image.id, await store.content.read(image.id)), layers, lease)

@@ -161,9 +161,9 @@ function findFaults(node: Node, report: NodeReport | undefined): readonly Proble
  */
 function findSilence(facts: StatusFacts): readonly ProblemFinding[] {
   // A node that is not ready is restarting, or is reported as down.
-  const isReady = (nodeId: string): boolean => facts.nodes.get(nodeId)?.status?.state === NodeState.READY
+  const isNodeReady = (nodeId: string): boolean => facts.nodes.get(nodeId)?.status?.state === NodeState.READY
   const failed = facts.reports.filter(({ error }) => error !== '')
-  const silent = failed.filter(({ nodeId }) => isReady(nodeId) && !findBlockingCondition(facts.nodes.get(nodeId)))
+  const silent = failed.filter(({ nodeId }) => isNodeReady(nodeId) && !findBlockingCondition(facts.nodes.get(nodeId)))
   if (silent.length === 0) return []
   const names = silent.map(({ nodeId }) => formatHostname(facts, nodeId)).join(', ')
   return [

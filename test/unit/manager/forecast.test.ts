@@ -128,8 +128,8 @@ async function listWaits(world: World): Promise<readonly string[]> {
 test('a drain waits for the replacement that uses the limit, and not for one that has missed its deadline', async () => {
   const starting = { status: { state: TaskState.STARTING } }
   const tasks = [
-    task(web, 1, { ...starting, nodeId: 'b', unreadySinceMs: 1 }),
-    task(web, 2, { ...starting, nodeId: 'c', unreadySinceMs: 1e6 }),
+    task(web, 1, { ...starting, nodeId: 'b', notServingSinceMs: 1 }),
+    task(web, 2, { ...starting, nodeId: 'c', notServingSinceMs: 1e6 }),
     task(web, 3, { nodeId: 'a' }),
   ]
   assert.deepEqual(await listWaits({ services: [web], tasks }), ['web.2 to become ready on c (at most 5 minutes)'])

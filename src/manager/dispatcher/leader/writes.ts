@@ -15,7 +15,7 @@ import { compareStatuses, isFinal } from '../../../shared/service-spec/process.t
 import { recordLocalOrder } from '../../task-rules/stops.ts'
 import { isDead, shouldRun } from '../../task-rules/task-life.ts'
 import type { WriteView } from '../../store/contract.ts'
-import { findUnreadySinceMs } from '../../task-rules/departure.ts'
+import { findNotServingSinceMs } from '../../task-rules/departure.ts'
 
 export interface NodeWrite {
   readonly state?: NodeState
@@ -68,7 +68,7 @@ function mergeStatus(view: WriteView, task: Task, status: TaskStatus, nowMs: num
   view.update('task', {
     ...task,
     ...(isRevivable && { isRevivable }),
-    unreadySinceMs: findUnreadySinceMs(task, status.state, nowMs),
+    notServingSinceMs: findNotServingSinceMs(task, status.state, nowMs),
     status: { ...status, ...(links && { links }), ...(process && { process }), appliedBy: nodeId, appliedAtMs },
   })
   return 'written'

@@ -14,7 +14,7 @@ export interface SlotInput {
   readonly startFirst: boolean
   /** A job's task runs to completion. It is never outdated, but belongs to an iteration. */
   readonly job: boolean
-  /** The service can spare a ready replica, and has chosen this slot. */
+  /** The service can spare a serving replica, and has chosen this slot. */
   readonly hasTurn?: boolean
   /** Set if the slot is stopped. Until `isDue`, a running task waits for the services that depend on it. */
   readonly stop?: { readonly order: StopOrder; readonly isDue: boolean } | undefined
@@ -53,9 +53,9 @@ export interface SlotDecision {
   readonly outdated: boolean
   /** The task that stays, while it is not running yet and replaces an outdated one. */
   readonly incomingId: string | undefined
-  /** Its ready task must leave. Decide again with `hasTurn` when the service can spare a replica. */
+  /** Its serving task must leave. Decide again with `hasTurn` when the service can spare a replica. */
   readonly awaitsTurn?: boolean
-  /** A task is on its way to become ready, so the slot counts against the service's limit. */
+  /** A task is on its way to serve, so the slot counts against the service's limit. */
   readonly usesLimit?: boolean
   /** Node and state of the task that stays; undefined if there is none. */
   readonly place?: SlotState

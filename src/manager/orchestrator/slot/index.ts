@@ -16,12 +16,12 @@ import { terminationStep, type StoreStep } from '../steps.ts'
 import type { SlotDecision, SlotInput } from './contract.ts'
 import { assertInvariants } from './invariants.ts'
 import { createReplacement, findCause, mayReplace, needsTurn, showsReadinessBySockets } from './replacement.ts'
-import { assignRoles, isReady, mayReturn, type Roles } from './roles.ts'
+import { assignRoles, isServing, mayReturn, type Roles } from './roles.ts'
 import { decideSuccession } from './succession.ts'
-import { earliest, findReadyDeadlineMs } from './waits.ts'
+import { earliest, findServingDeadlineMs } from './waits.ts'
 
 export type { CreateStep, SlotDecision, SlotInput } from './contract.ts'
-export { createReplacement, earliest, isReady, mayReturn }
+export { createReplacement, earliest, isServing, mayReturn }
 
 /** Tasks of other slots can come and go without a change of this one, and free or take the room that it waits for. */
 const RECHECK_MS = 5_000
@@ -33,7 +33,7 @@ type State =
   | { readonly name: 'backing-off'; readonly task: Task }
   /** `task` cannot go on, and its restart policy allows no other. */
   | { readonly name: 'ending'; readonly task: Task }
-  /** `task` is ready and must leave, but the service cannot spare it yet. */
+  /** `task` is serving and must leave, but the service cannot spare it yet. */
   | { readonly name: 'queued'; readonly task: Task }
   /** `task` needs a replacement. */
   | { readonly name: 'replacing'; readonly task: Task }
@@ -145,7 +145,7 @@ function decideEnding(cause: Task, input: SlotInput, { fit, leaving }: Roles): S
 function decideQueued(task: Task, input: SlotInput): SlotDecision {
   // A task that breaks a constraint may look outdated for that reason alone, which must not begin an update.
   const outdated = input.isDirty(task) && input.departureOf(task) !== 'constraint'
-  return { ...UNCHANGED, outdated, awaitsTurn: true, place: { nodeId: task.nodeId, running: true } }
+  return { ...UNCHANGED, outdated, awaitsTurn: true, place: { nodeId: task.nodeId, isServing: true } }
 }
 
 function decideReplacing(cause: Task, input: SlotInput, roles: Roles): SlotDecision {
@@ -179,7 +179,7 @@ function mayDisplace(task: Task, input: SlotInput): boolean {
 function decideDisplacing(displaced: Task, input: SlotInput, roles: Roles): SlotDecision {
   const { task: made } = createReplacement(input, { delayMs: Math.max(0, displaced.startAfterMs - input.nowMs) })
   // The displaced task has not run, so the new one replaces the same task as that did.
-  const task = { ...made, predecessor: displaced.predecessor, unreadySinceMs: displaced.unreadySinceMs }
+  const task = { ...made, predecessor: displaced.predecessor, notServingSinceMs: displaced.notServingSinceMs }
   return {
     ...UNCHANGED,
     steps: [
@@ -197,14 +197,14 @@ function decideKeeping(kept: Task, input: SlotInput, roles: Roles): SlotDecision
   const limit = decideLimit(kept, input, roles)
   const awaitsRoom = isStuck(kept) && outgoing.length > 0 && succession.steps.length === 0 && input.startFirst
   const recheckAtMs = awaitsRoom || isBlockedByNode(kept, input.nodeOf(kept)) ? input.nowMs + RECHECK_MS : undefined
-  const ready = [kept, ...outgoing].find((task) => isReady(task, input))
+  const serving = [kept, ...outgoing].find((task) => isServing(task, input))
   return {
     steps: succession.steps,
     occupied: true,
     outdated: input.isDirty(kept),
     incomingId: isIncoming(kept, input) ? kept.id : undefined,
     usesLimit: limit.usesLimit,
-    place: { nodeId: (ready ?? kept).nodeId, running: ready !== undefined },
+    place: { nodeId: (serving ?? kept).nodeId, isServing: serving !== undefined },
     wakeAtMs: earliest(succession.wakeAtMs, limit.wakeAtMs, recheckAtMs),
   }
 }
@@ -216,7 +216,7 @@ function isIncoming(kept: Task, { tasks, isDirty }: SlotInput): boolean {
 }
 
 /**
- * Decides whether the service's other replicas wait until this task is ready. They do not wait for a task that has no
+ * Decides whether the service's other replicas wait until this task is serving. They do not wait for a task that has no
  * node, or that has missed its deadline.
  */
 function decideLimit(
@@ -226,11 +226,11 @@ function decideLimit(
 ): { readonly usesLimit: boolean; readonly wakeAtMs: number | undefined } {
   const free = { usesLimit: false, wakeAtMs: undefined }
   if (input.job) return free
-  // The task still looks ready, but gets no traffic.
+  // The task still looks serving, but gets no traffic.
   if (isAwayForReboot(task, input.nodeOf(task), input.nowMs))
     return { usesLimit: true, wakeAtMs: input.nowMs + RECHECK_MS }
   if (stateOf(task) === TaskState.RUNNING) return free
-  const deadlineMs = findReadyDeadlineMs(task, input)
+  const deadlineMs = findServingDeadlineMs(task, input)
   if (deadlineMs <= input.nowMs || (!isUnplaced(task) && isLost(input.nodeOf(task)))) return free
   if (!isStuck(task)) return { usesLimit: true, wakeAtMs: earliest(deadlineMs) }
   const old = [...fit, ...leaving].find((each) => each !== task)

@@ -9,7 +9,7 @@ import { isDead, shouldRun } from '../../task-rules/task-life.ts'
 import type { StoreStep } from '../steps.ts'
 import type { SlotInput } from './contract.ts'
 import { mayReplace } from './replacement.ts'
-import { isReady } from './roles.ts'
+import { isServing } from './roles.ts'
 import { startsFirst } from './succession.ts'
 import { isInTheWay } from './waits.ts'
 
@@ -28,8 +28,8 @@ export function assertInvariants(input: SlotInput, steps: readonly StoreStep[]):
   }
   for (const task of [...started, ...created.filter(({ desiredState }) => desiredState > TaskState.READY)])
     assert(mayRunNow(task, input), '4: with stop-first, a task starts only after the others have exited')
-  for (const task of stopped.filter((each) => isReady(each, input)))
-    assert(mayLoseReadyTask(task, input), '5: a ready task stops only for a successor, unless none can follow it')
+  for (const task of stopped.filter((each) => isServing(each, input)))
+    assert(mayLoseServingTask(task, input), '5: a serving task stops only for a successor, unless none can follow it')
 }
 
 function stops(step: StoreStep, { id }: Task): boolean {
@@ -45,7 +45,7 @@ function mayRunNow(task: Task, input: SlotInput): boolean {
   return !input.tasks.some((other) => isRival(other) && isInTheWay(other, input))
 }
 
-function mayLoseReadyTask(task: Task, input: SlotInput): boolean {
+function mayLoseServingTask(task: Task, input: SlotInput): boolean {
   const hasOtherTask = input.tasks.some((other) => other !== task && shouldRun(other))
   const mustStopNow = input.standingOf(task) === 'without-data' || input.stop !== undefined
   return hasOtherTask || mustStopNow || !mayReplace(task, input)

@@ -8,13 +8,13 @@ import {
   hasEndedWithNode,
   isDead,
   isLost,
-  isServing,
+  mayGetConnections,
   isUnplaced,
   shouldRun,
   stateOf,
 } from '../../task-rules/task-life.ts'
 import type { CreateStep, SlotInput } from './contract.ts'
-import { isReady, mayReturn, type Roles } from './roles.ts'
+import { isServing, mayReturn, type Roles } from './roles.ts'
 import { isInTheWay } from './waits.ts'
 
 /** Returns the task that must be replaced, or undefined if there is none or its replacement already exists. */
@@ -39,12 +39,12 @@ export function mayReplace(task: Task, input: SlotInput): boolean {
 }
 
 /**
- * Returns true if replacing the task would cost the service a ready replica, and nothing else paces that. A slot that
+ * Returns true if replacing the task would cost the service a serving replica, and nothing else paces that. A slot that
  * already has a second task has had its turn.
  */
 export function needsTurn(task: Task, input: SlotInput): boolean {
   const { tasks, job, stop, standingOf, departureOf } = input
-  if (job || stop !== undefined || !isReady(task, input) || tasks.filter(shouldRun).length > 1) return false
+  if (job || stop !== undefined || !isServing(task, input) || tasks.filter(shouldRun).length > 1) return false
   const departure = departureOf(task)
   const standing = standingOf(task)
   // Volumes move by their own rules, and take their tasks along. They stay for a reboot.
@@ -52,12 +52,12 @@ export function needsTurn(task: Task, input: SlotInput): boolean {
 }
 
 /**
- * Returns true if only its sockets can tell when the successor of a task that leaves is ready. Otherwise the next
+ * Returns true if only its sockets can tell when the successor of a task that leaves is serving. Otherwise the next
  * replica would leave while that server still starts.
  */
 export function showsReadinessBySockets(task: Task, input: SlotInput): boolean {
-  const mustLeave = isReady(task, input) && input.departureOf(task) !== undefined
-  return mustLeave && !input.job && isServing(task) && task.readyPorts === undefined
+  const mustLeave = isServing(task, input) && input.departureOf(task) !== undefined
+  return mustLeave && !input.job && mayGetConnections(task) && task.readyPorts === undefined
 }
 
 interface Reasons {
@@ -75,11 +75,11 @@ export function createReplacement(input: SlotInput, { cause, delayMs = 0, lostNo
   const desiredState = delayMs > 0 || mustWait(input) ? TaskState.READY : running
   const made = input.make(desiredState, delayMs > 0 ? nowMs + delayMs : 0, lostNodes)
   // A series of tasks that keep failing has one deadline.
-  const inheritedMs = cause !== undefined && stateOf(cause) !== TaskState.RUNNING ? cause.unreadySinceMs : undefined
+  const inheritedMs = cause !== undefined && stateOf(cause) !== TaskState.RUNNING ? cause.notServingSinceMs : undefined
   const awaitedSockets = cause && findSocketsAtShutdown(cause, input)
   const task = {
     ...made,
-    unreadySinceMs: inheritedMs ?? nowMs,
+    notServingSinceMs: inheritedMs ?? nowMs,
     ...(awaitedSockets && { awaitedSockets }),
     ...(hasNoNode(input) && { hadNoNode: true }),
   }
@@ -89,7 +89,7 @@ export function createReplacement(input: SlotInput, { cause, delayMs = 0, lostNo
   return { type: 'create', task: { ...task, predecessor } }
 }
 
-/** A node counts the sockets of its tasks before it shuts down. Their successors are ready when they have as many. */
+/** A node counts the sockets of its tasks before it shuts down. Their successors are serving when they have as many. */
 function findSocketsAtShutdown(task: Task, { job, nodeOf }: SlotInput): number | undefined {
   const endsWithMachine = hasAnnouncedShutdown(nodeOf(task)) || hasEndedWithNode(task)
   return endsWithMachine && !job ? (task.status?.links?.sockets ?? task.awaitedSockets) : undefined

@@ -92,7 +92,7 @@ function isSuperseded(task: Task, { tasks, standingOf }: SlotInput): boolean {
 }
 
 /** Returns true if the task gets traffic, and nothing has told it to stop. */
-export function isReady(task: Task, { nodeOf }: Pick<SlotInput, 'nodeOf'>): boolean {
+export function isServing(task: Task, { nodeOf }: Pick<SlotInput, 'nodeOf'>): boolean {
   const node = nodeOf(task)
   if (isLost(node) || hasAnnouncedShutdown(node) || hasStaleStatus(task, node)) return false
   return stateOf(task) === TaskState.RUNNING && shouldRun(task) && task.stop === undefined

@@ -2,7 +2,7 @@
  * Decides how the task that stays takes over from the other tasks of its slot.
  *
  * With stop-first, the new task is prepared, then the old one stops, and then the new one starts. With start-first, the
- * old task stops when the new one is ready.
+ * old task stops when the new one is serving.
  */
 import { TaskState, type Task } from '../../../../proto/gen/objects.ts'
 import { isHeldBack } from '../../../shared/service-spec/databases.ts'
@@ -14,8 +14,8 @@ import { createdAtMs, isBlockedByNode, isDrained, isStuck } from '../../task-rul
 import { isUnplaced, newestFirst, shouldRun, stateOf } from '../../task-rules/task-life.ts'
 import { terminationStep, type StoreStep } from '../steps.ts'
 import type { SlotInput } from './contract.ts'
-import { isReady, mayReturn } from './roles.ts'
-import { findExitDeadlineMs, findReadyDeadlineMs, isInTheWay } from './waits.ts'
+import { isServing, mayReturn } from './roles.ts'
+import { findExitDeadlineMs, findServingDeadlineMs, isInTheWay } from './waits.ts'
 
 /** A node counts the sockets of a task within a second, but an election can delay the request and the response. */
 const SOCKET_COUNT_TIMEOUT_MS = 15_000
@@ -29,7 +29,7 @@ interface Progress {
 export function decideSuccession(input: SlotInput, kept: Task, outgoing: readonly Task[]): Progress {
   const countDeadlineMs = createdAtMs(kept) + SOCKET_COUNT_TIMEOUT_MS
   const lacksCount = (old: Task): boolean =>
-    old.reportsSockets === true && old.status?.links?.sockets === undefined && isReady(old, input)
+    old.reportsSockets === true && old.status?.links?.sockets === undefined && isServing(old, input)
   if (input.nowMs < countDeadlineMs && outgoing.some(lacksCount)) return { steps: [], wakeAtMs: countDeadlineMs }
 
   const terminations = outgoing
@@ -59,14 +59,14 @@ function mayTerminate(old: Task, kept: Task, input: SlotInput): boolean {
   // The move of its volumes says when it stops.
   if (standing === 'moving') return false
   if (isOverdue(old, kept, input)) return true
-  // The new task cannot take over, even if it looks ready.
-  if (isReady(old, input) && isAwayForReboot(kept, input.nodeOf(kept), input.nowMs)) return false
+  // The new task cannot take over, even if it looks serving.
+  if (isServing(old, input) && isAwayForReboot(kept, input.nodeOf(kept), input.nowMs)) return false
   // The old task keeps serving, unless it holds the only room on a node that works.
   if (hasProcess(old.status) && isBlockedByNode(kept, input.nodeOf(kept)))
     return !input.fitsElsewhere(kept) && input.fitsElsewhere(kept, old)
   const mayServeMeanwhile = startsFirst(kept, input) && input.isOldCode?.(old) !== true
   if (stateOf(kept) >= (mayServeMeanwhile ? TaskState.RUNNING : TaskState.READY)) return true
-  // A rollback has returned to an earlier task. The failed one must go, even if that task is not ready.
+  // A rollback has returned to an earlier task. The failed one must go, even if that task is not serving.
   if (kept.status?.process !== undefined && newestFirst(old, kept) < 0 && stateOf(old) < TaskState.RUNNING) return true
   // The new server waits for the old one: on a file server, or with start-first if only the node has recognised it.
   if (isHeldBack(kept.status)) return true
@@ -78,7 +78,7 @@ function mayTerminate(old: Task, kept: Task, input: SlotInput): boolean {
 /** Returns true if the task must leave, and has waited long enough for its successor. So every drain ends. */
 function isOverdue(old: Task, kept: Task, input: SlotInput): boolean {
   if (input.departureOf(old) === undefined || input.standingOf(old) !== 'free') return false
-  return findReadyDeadlineMs(kept, input) <= input.nowMs
+  return findServingDeadlineMs(kept, input) <= input.nowMs
 }
 
 /** Returns true if the new task needs the data on another node, and it is not decided yet whether the data can move. */
@@ -100,7 +100,7 @@ function mayMakeRoom(old: Task, kept: Task, input: SlotInput): boolean {
   // Its machine stops it, and may start it again.
   if (departureOf(old) === 'shutdown') return false
   // A task with nowhere to go stops. During an election, however, nodes refuse tasks only for a moment.
-  if (departureOf(old) !== undefined) return !isReady(old, input) || !expectsRoom(kept)
+  if (departureOf(old) !== undefined) return !isServing(old, input) || !expectsRoom(kept)
   if (kept.volumeNodeId !== '' && kept.volumeNodeId !== old.nodeId) return false
   const remaining = refusal(kept, node, old)?.kind
   if (startFirst) return remaining === undefined && refusal(kept, node) !== undefined

@@ -1,7 +1,7 @@
-/** How long a slot waits: for an old task to exit, and for a new task to become ready. */
+/** How long a slot waits: for an old task to exit, and for a new task to serve. */
 import { TaskState, type Task } from '../../../../proto/gen/objects.ts'
 import { findBlockingCondition } from '../../../shared/causes/conditions.ts'
-import { READY_TIMEOUT_MS } from '../../task-rules/departure.ts'
+import { SERVING_TIMEOUT_MS } from '../../task-rules/departure.ts'
 import { OLD_TASK_WAIT_MS } from '../../task-rules/restart.ts'
 import { createdAtMs, isLost, mayRun, shouldRun, stateOf, terminatingSinceMsOf } from '../../task-rules/task-life.ts'
 import type { SlotInput } from './contract.ts'
@@ -28,14 +28,14 @@ export function findExitDeadlineMs(task: Task, { graceMsOf }: SlotInput): number
 }
 
 /**
- * Returns when the service stops waiting for a task to become ready. The time counts from the moment at which the task
+ * Returns when the service stops waiting for a task to serve. The time counts from the moment at which the task
  * could start, and does not run while an old task is still terminating. Nothing waits for the first task of a slot.
  */
-export function findReadyDeadlineMs(task: Task, input: SlotInput): number {
+export function findServingDeadlineMs(task: Task, input: SlotInput): number {
   const hasRival = input.tasks.some((each) => each !== task && shouldRun(each))
-  const unreadySinceMs = task.unreadySinceMs ?? (hasRival ? createdAtMs(task) : undefined)
-  if (unreadySinceMs === undefined) return -Infinity
-  if (task.predecessor?.overlaps === true) return unreadySinceMs + READY_TIMEOUT_MS
+  const notServingSinceMs = task.notServingSinceMs ?? (hasRival ? createdAtMs(task) : undefined)
+  if (notServingSinceMs === undefined) return -Infinity
+  if (task.predecessor?.overlaps === true) return notServingSinceMs + SERVING_TIMEOUT_MS
   const terminated = input.tasks.filter((each) => !shouldRun(each))
   const exiting = terminated.filter((each) => isInTheWay(each, input))
   if (exiting.length > 0) return Math.max(...exiting.map((each) => findExitDeadlineMs(each, input)))
@@ -43,7 +43,7 @@ export function findReadyDeadlineMs(task: Task, input: SlotInput): number {
   const exitsMs = terminated
     .filter((each) => stateOf(each) === TaskState.SHUTDOWN)
     .map((each) => Math.min(each.status?.appliedAtMs ?? 0, findExitDeadlineMs(each, input)))
-  return Math.max(unreadySinceMs, ...exitsMs) + READY_TIMEOUT_MS
+  return Math.max(notServingSinceMs, ...exitsMs) + SERVING_TIMEOUT_MS
 }
 
 export function earliest(...timesMs: readonly (number | undefined)[]): number | undefined {

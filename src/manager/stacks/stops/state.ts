@@ -22,7 +22,8 @@ import { readDependencies } from './selection.ts'
 
 const isComplete = ({ task, hasEnded }: ReplicaState): boolean => hasEnded && stateOf(task) === TaskState.COMPLETE
 
-const isReady = (replica: ReplicaState): boolean => isComplete(replica) || stateOf(replica.task) === TaskState.RUNNING
+const isServingOrDone = (replica: ReplicaState): boolean =>
+  isComplete(replica) || stateOf(replica.task) === TaskState.RUNNING
 
 /** As in Compose, a start has succeeded even if the process has exited since. */
 function wasStarted({ task, hasEnded }: ReplicaState): boolean {
@@ -84,7 +85,7 @@ function findState(view: ReadView, service: Service): ServiceState['State'] {
     return listAwaitedTasks(view, service).length > 0 ? 'stopping' : 'stopped'
   const replicas = listReplicas(view, service)
   if (service.stop !== undefined || replicas.some(({ task }) => isOnLostNode(view, task))) return 'starting'
-  if (staysFinished(service) || replicas.every(isReady)) return 'ready'
+  if (staysFinished(service) || replicas.every(isServingOrDone)) return 'ready'
   return replicas.every(wasStarted) ? 'started' : 'starting'
 }
 

@@ -83,7 +83,7 @@ interface Slot {
 }
 
 function* listSlots(): Generator<Slot> {
-  const created = { meta: { createdAtMs: NOW_MS - 10_000, updatedAtMs: NOW_MS }, unreadySinceMs: NOW_MS - 10_000 }
+  const created = { meta: { createdAtMs: NOW_MS - 10_000, updatedAtMs: NOW_MS }, notServingSinceMs: NOW_MS - 10_000 }
   for (let bits = 0; bits < 2 ** 8; bits += 1) {
     const isSet = (bit: number): boolean => (bits & (1 << bit)) !== 0
     const flags = { startFirst: isSet(0), hasTurn: isSet(1), isStopped: isSet(2), restarts: isSet(3), isLate: isSet(4) }

@@ -82,7 +82,7 @@ const DRAINING = [node('n1', { drained: true }), node('n2')]
 const successor = (state: TaskState, seconds: number, more: DeepPartial<Task> = {}): Task =>
   task('b', state, {
     nodeId: 'n2',
-    unreadySinceMs: NOW_MS - seconds * 1_000,
+    notServingSinceMs: NOW_MS - seconds * 1_000,
     predecessor: { taskId: 'a' },
     meta: { createdAtMs: NOW_MS - 10_000 },
     ...more,

@@ -21,7 +21,7 @@ class Update {
   progress: UpdateProgress | undefined
   readonly outdated: Set<number>
   readonly busy = new Set<number>()
-  readonly unready = new Set<number>()
+  readonly notServing = new Set<number>()
 
   constructor(config: DeepPartial<UpdateConfig>, slots: number, more: DeepPartial<Service> = {}) {
     this.service = service({ specVersion: 2, ...more, spec: { update: config, rollback: config } })
@@ -36,7 +36,7 @@ class Update {
       outdated: this.outdated,
       incoming: new Map(),
       busy: this.busy,
-      isReady: (key) => !this.unready.has(Number(key)),
+      isServing: (key) => !this.notServing.has(Number(key)),
       nowMs: this.nowMs,
     })
     this.progress = decision.progress
@@ -261,9 +261,9 @@ test('another spec begins another update', () => {
   assert.deepEqual(update.decide().replace, [1])
 })
 
-test('an update takes the slots without a ready task first', () => {
+test('an update takes the slots without a serving task first', () => {
   const update = new Update({ parallelism: 1 }, 3)
-  update.unready.add(3)
+  update.notServing.add(3)
   assert.deepEqual(update.decide().replace, [3])
 })
 
@@ -278,7 +278,7 @@ test('an update shares its limit with a slot that is being moved or restarted', 
 test('an update does not wait for a slot that had no node before, nor for its delay', () => {
   const config = { parallelism: 1, delayNs: 60e9, monitorNs: 1e9 }
   const update = new Update(config, 2)
-  update.unready.add(2)
+  update.notServing.add(2)
   assert.deepEqual(update.decide().replace, [2])
   const refused = task('t2', PENDING, { nodeId: '', hadNoNode: true, status: { error: 'no suitable node' } })
   update.progress?.observe(2, refused, updateConfigOf(update.service), update.nowMs)

@@ -78,8 +78,8 @@ export function observe(view: ReadView, service: Service): TaskCensus {
   const hasLostNode = (task: Task): boolean => task.nodeId !== '' && isLost(view.get('node', task.nodeId))
   const isActiveIn = (task: Task, state: TaskState): boolean =>
     stateOf(task) === state && shouldRun(task) && !hasLostNode(task)
-  const isReady = (task: Task): boolean => isDone(task) || isActiveIn(task, TaskState.RUNNING)
-  const hasStarted = (task: Task): boolean => isReady(task) || isActiveIn(task, TaskState.STARTING)
+  const isServingOrDone = (task: Task): boolean => isDone(task) || isActiveIn(task, TaskState.RUNNING)
+  const hasStarted = (task: Task): boolean => isServingOrDone(task) || isActiveIn(task, TaskState.STARTING)
   const isOutdated = (task: Task): boolean =>
     !isDead(task) && task.desiredState <= TaskState.COMPLETE && !isCurrent(task) && !hasLostNode(task)
   const countSlots = (matches: (task: Task) => boolean): number => slots.filter((slot) => slot.some(matches)).length
@@ -89,7 +89,7 @@ export function observe(view: ReadView, service: Service): TaskCensus {
     service,
     desired: desired - nodeless,
     nodeless,
-    ready: countSlots(isJob ? isDone : isReady),
+    ready: countSlots(isJob ? isDone : isServingOrDone),
     started: countSlots(hasStarted),
     completed: countSlots(isDone),
     outdated: isJob ? 0 : tasks.filter(isOutdated).length,

@@ -4,7 +4,7 @@ import { nameOf } from '../../../../shared/service-spec/lookups.ts'
 import { hasRoutes } from '../../../http-routes/http-services.ts'
 import type { ReadView } from '../../../store/index.ts'
 import { findLinks, listNeededServices } from '../../../task-rules/route-needs.ts'
-import { isServing } from '../../../task-rules/task-life.ts'
+import { mayGetConnections } from '../../../task-rules/task-life.ts'
 import { listServices } from '../../../facts/stack-index.ts'
 import type { Draft } from './draft.ts'
 import { runsOnce } from '../model/specs.ts'
@@ -38,7 +38,7 @@ export function askAboutUsedServices(draft: Draft, pruned: readonly Service[], c
   const { view, stack } = draft.writer
   if (pruned.length === 0) return
   for (const client of listServices(view, stack).filter((each) => !changing.includes(nameOf(each)))) {
-    const tasks = [...view.tasks({ serviceId: client.id })].filter(isServing)
+    const tasks = [...view.tasks({ serviceId: client.id })].filter(mayGetConnections)
     const usedIds = new Set(tasks.flatMap(({ status }) => status?.links?.serviceIds ?? []))
     for (const name of pruned.filter(({ id }) => usedIds.has(id)).map(nameOf))
       draft.report({ kind: 'used-service', service: name, client: nameOf(client) })
