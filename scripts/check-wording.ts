@@ -30,6 +30,12 @@ const REPLACEMENTS: readonly (readonly [RegExp, string])[] = [
   [/\bagain and again\b/, 'repeatedly'],
   [/\bfor good\b/, 'permanently'],
   [/\bat once\b/, 'immediately, or concurrently'],
+  // Each of these has had several meanings. See "The life of a task" in docs/reference/nomenclature.md.
+  [/\b(ready tasks?|unready)\b/, 'serving, or prepared'],
+  [/\b((draining|drained) (tasks?|endpoints?)|task\.draining|drain loop)\b/, 'withdrawing, or withdrawal'],
+  [/\bis move\b(?! candidate)/, 'optional move, departure, or volume move'],
+  [/\b(evicts?|evicting|evictions?)\b/, 'terminate, reject, delete, or planned reboot; "evicted" is a kill for memory'],
+  [/\b(retir(e[sd]?|ing) (an? |the )?(old )?tasks?|retirements?)\b/, 'terminate'],
 ]
 
 /** Names that disks, clients, other nodes or other programs depend on. */
@@ -39,6 +45,7 @@ const FIXED_NAMES: readonly RegExp[] = [
   /[.'!]damaged|former-folders\.jsonl|writableFolders/g,
   // Fields and flags
   /\b(Folder|[hH]ostFolders)\b|[-+]host-folders?|\.folders\b|\b(folders?|damaged):/g,
+  /progress\.eviction|\beviction\??:/g,
   /[aA]dminRights|admin_rights|'admin rights'|ESSAIM_JUDGE_CACHE/g,
   // Linux and Docker
   /SCM_?RIGHTS/gi,

@@ -5211,7 +5211,7 @@ components:
       required:
         - Service
         - Effect
-      description: A service that would have no ready task for a while.
+      description: A service that would have no serving task for a while.
     PendingSettings:
       type: object
       properties:

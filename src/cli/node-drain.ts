@@ -66,7 +66,7 @@ async function emptyNodes(
   const nodeIds = nodes.map(({ ID }) => ID)
   const showWaits = createWaitReporter(cli, nodeIds)
   return await awaitDrain(cli, nodeIds, async () => {
-    for (const node of nodes) await requireDraining(cli, node)
+    for (const node of nodes) await requireDrained(cli, node)
     await showWaits()
   })
 }
@@ -108,7 +108,7 @@ async function showDependents(cli: Cli, nodes: readonly NodeObject[]): Promise<r
 const explainStay = ({ Unmovable, Users }: SwarmVolume): string =>
   Unmovable || (Users.length === 0 ? 'no service uses it' : `it belongs to ${Users.join(', ')} on this node`)
 
-async function requireDraining(cli: Cli, { ID: id, Description: { Hostname: name } }: NodeObject): Promise<void> {
+async function requireDrained(cli: Cli, { ID: id, Description: { Hostname: name } }: NodeObject): Promise<void> {
   const { Spec, Status } = await cli.client().call('GET /nodes/{id}', { params: { id } })
   if (Spec.Availability !== 'drain') throw failedPrecondition('drain-ended', `node ${name} is no longer drained`)
   if (Status.State === 'down') throw failedPrecondition('node-down', `node ${name} is down, so nothing can leave it`)

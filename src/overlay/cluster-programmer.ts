@@ -35,8 +35,9 @@ const RETRY_MS = 2_000
  */
 const CONTAINER_RETRY_MS = 500
 /**
- * Maximum number of attempts for a container's namespace. Together they take 2 s, which is how long the withdrawal of a task
- * waits for a node's acknowledgement. After that, the state is acknowledged, and the next change or audit tries again.
+ * Maximum number of attempts for a container's namespace. Together they take 2 s, which is how long the withdrawal of a
+ * task waits for a node's acknowledgement. After that, the state is acknowledged, and the next change or audit tries
+ * again.
  */
 const CONTAINER_TRIES = 5
 

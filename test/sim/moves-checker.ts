@@ -55,7 +55,7 @@ export class MovesChecker {
       const limit = Math.max(1, service.spec?.update?.parallelism ?? 1)
       if (turns > 0 && turns + others.length > limit)
         this.violations.add(
-          `at index ${index}, ${service.spec?.annotations?.name} gave up ${turns} replicas while the slots ${others.map(([slot]) => slot).join()} were not ready; its limit is ${limit}`,
+          `at index ${index}, ${service.spec?.annotations?.name} gave up ${turns} replicas while the slots ${others.map(([slot]) => slot).join()} were not serving; its limit is ${limit}`,
         )
       for (const [slot, tasks] of slots) this.#record(`${service.id}/${slot}`, tasks, isServing, nowMs)
     }

@@ -22,7 +22,7 @@ import type { RunResult } from './raft-run.ts'
 export const NODES = ['n1', 'n2', 'n3', 'n4', 'n5']
 const SERVICES = ['web', 'api', 'queue']
 const AGENT_PERIOD_MS = 500
-/** The tasks of this node never get ready while it is broken. */
+/** The tasks of this node never serve while it is broken. */
 const BROKEN_NODE = 'n5'
 const MAX_REPLICAS = 4
 /** Enough for each replica of a service to miss both of its deadlines, one after the other. */

@@ -6,7 +6,7 @@
  * seed has only faults that must cause no pause at all.
  */
 import { seededRandom } from '../../src/shared/base/random.ts'
-import { mayTakeOver, parseOptions, type ReplicationOptions } from '../../src/shared/replication/index.ts'
+import { wouldTakeOver, parseOptions, type ReplicationOptions } from '../../src/shared/replication/index.ts'
 import type { RunResult } from './raft-run.ts'
 import { NO_MAJORITY, SimLeader, type SimStore } from './replication-leader.ts'
 import { SimNode, type SimScene } from './replication-node.ts'
@@ -249,7 +249,7 @@ class ReplicationRun implements SimScene {
     this.#runFor(HEALING_MS)
     this.#expect('each volume has a standby', () =>
       [...this.store.records.values()].every(
-        ({ copies, notice }) => copies.some(mayTakeOver) || notice.includes(NO_MAJORITY),
+        ({ copies, notice }) => copies.some(wouldTakeOver) || notice.includes(NO_MAJORITY),
       ),
     )
   }

@@ -21,11 +21,11 @@ export async function awaitReady(cli: Cli, { stack, services }: OpenedProject, s
   const names = services.filter((service) => !isJob(service)).map(({ Spec }) => Spec.Name)
   for (;;) {
     const { Services } = await cli.client().call('GET /stacks/{name}/state', { params: { name: stack } })
-    const unready = Services.filter(({ Name, State }) => names.includes(Name) && State !== 'ready')
-    if (unready.length === 0) return
-    const hasFailed = unready.some(({ State, Obstacle }) => State === 'stopped' || Obstacle !== undefined)
+    const awaited = Services.filter(({ Name, State }) => names.includes(Name) && State !== 'ready')
+    if (awaited.length === 0) return
+    const hasFailed = awaited.some(({ State, Obstacle }) => State === 'stopped' || Obstacle !== undefined)
     if (hasFailed || cli.now() > deadlineMs) {
-      const lines = unready.map(({ Name, State, Obstacle = `it is ${State}` }) => `${Name} is not ready: ${Obstacle}`)
+      const lines = awaited.map(({ Name, State, Obstacle = `it is ${State}` }) => `${Name} is not ready: ${Obstacle}`)
       throw conflict('action-incomplete', lines.join('\n'))
     }
     await delay(STATE_POLL_MS, undefined, { signal: cli.signal })

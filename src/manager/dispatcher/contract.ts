@@ -62,7 +62,8 @@ export interface DispatcherOptions extends Partial<HeartbeatTimings> {
 }
 
 /**
- * Tells the withdrawal loop which network changes the nodes have applied. Works only on the leader; always false elsewhere.
+ * Tells the withdrawal loop which network changes the nodes have applied. Works only on the leader; always false
+ * elsewhere.
  */
 export interface ProgrammedTracker {
   /**

@@ -74,8 +74,8 @@ function decideLost({ service, nowMs }: ModeContext, input: SlotInput): KeyDecis
 }
 
 /**
- * Returns true if the managers terminated the last task, for example because the node was drained. The restart policy does
- * not apply then.
+ * Returns true if the managers terminated the last task, for example because the node was drained. The restart policy
+ * does not apply then.
  */
 function wasTerminatedByUs(tasks: readonly Task[]): boolean {
   if (tasks.some((task) => task.desiredState <= TaskState.RUNNING)) return false

@@ -18,7 +18,7 @@
 import type { LeaderLoop } from '../store/index.ts'
 import { createReservationEnforcer } from './reservation-enforcer.ts'
 import { ContainmentLoop } from './containment.ts'
-import { createWithdrawalLoop, type ProgrammingTracker } from './withdrawal.ts'
+import { createWithdrawalLoop, type WithdrawalTracker } from './withdrawal.ts'
 import { createGlobalJobOrchestrator, createReplicatedJobOrchestrator } from './job.ts'
 import { createGlobalOrchestrator } from './global.ts'
 import { OptionalMoveLoop } from './optional-move-loop.ts'
@@ -29,7 +29,7 @@ import type { ClusterUsage } from '../loop/usage.ts'
 import { createSupervisionLoop } from './supervision-loop.ts'
 
 export interface OrchestrationComponents extends LoopComponents {
-  readonly programmed: ProgrammingTracker
+  readonly programmed: WithdrawalTracker
   /** Without it, no task moves by itself. */
   readonly usage?: ClusterUsage
 }

@@ -33,7 +33,7 @@ const LASTING_MS = 60_000
 const ROUND_MS = 10_000
 /** The time for a node to examine a candidate, and to report that. */
 const CHECK_MS = 2_500
-/** The time for a moved task to pull its image and serve. */
+/** The time for a moved task to pull its image and begin to serve. */
 const MOVE_TIMEOUT_MS = 10 * 60_000
 /** A task whose move has failed is left alone for this long. */
 const RETRY_MS = 3_600_000

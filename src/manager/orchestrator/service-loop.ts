@@ -302,7 +302,9 @@ class ServiceLoop extends RoundLoop {
     for (const id of decision.lostIds ?? []) state.progress?.forget(id, updateConfigOf(service), nowMs)
   }
 
-  /** Lets as many serving tasks leave their nodes as the service can spare. Moves go before the update, so drains end. */
+  /**
+   * Lets as many serving tasks leave their nodes as the service can spare. Moves go before the update, so drains end.
+   */
   #move(view: WriteView, service: Service, state: ServiceState, budget: Budget): boolean {
     const limit = findMoveLimit(service)
     if (state.queued.size === 0 || state.busy.size >= limit) return true

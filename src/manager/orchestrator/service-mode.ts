@@ -19,7 +19,7 @@ export interface ServiceSlots {
   readonly outdated: Set<SlotKey>
   /** Slots whose serving task must leave its node, and waits for its turn. */
   readonly queued: Set<SlotKey>
-  /** Slots that count against the service's limit, because their task is on its way to serve. */
+  /** Slots that count against the service's limit, because their task is expected to serve soon. */
   readonly busy: Set<SlotKey>
   /** Slots that an update is replacing, with the new task. */
   readonly incoming: Map<SlotKey, { readonly id: string }>

@@ -7,7 +7,7 @@ import { RoundLoop, type Cleanup } from '../loop/round-loop.ts'
 import type { ReadView, WriteView } from '../store/index.ts'
 import { hasAnnouncedShutdown, isAwaitedByCluster, mayBeRebooting } from '../task-rules/shutdown.ts'
 import { isLost } from '../task-rules/task-life.ts'
-import type { ProgrammingTracker } from './withdrawal.ts'
+import type { WithdrawalTracker } from './withdrawal.ts'
 import type { LoopComponents } from './service-loop.ts'
 
 /** Timeout for the nodes to change their load balancers. The machine itself waits for five seconds in total. */
@@ -19,7 +19,7 @@ const ROUND_MS = 1_000
 const MAX_WITHDRAWALS = 100
 
 interface ShutdownComponents extends Omit<LoopComponents, 'random'> {
-  readonly programmed: ProgrammingTracker
+  readonly programmed: WithdrawalTracker
   /** See `Dispatcher.silenceMs`. */
   silenceMs(nodeId: string): number
 }

@@ -39,7 +39,7 @@ export function slotInput(context: ModeContext, key: SlotKey, hasTurn = false): 
 
 const REBOOT_STOP: SlotInput['stop'] = { order: { id: 'reboot', isRestart: true }, isDue: true }
 
-/** Stops a task in place if it can only wait for its node's reboot. A replacement would wait too, without its files. */
+/** Halts a task if it can only wait for its node's reboot. A replacement would wait too, without its files. */
 function withRebootStop({ spec, specVersion }: Service, input: SlotInput, isDue: (task: Task) => boolean): SlotInput {
   const [task, ...others] = input.tasks.filter(shouldRun)
   if (input.stop !== undefined || task === undefined || others.length > 0 || isDead(task)) return input

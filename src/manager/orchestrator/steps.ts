@@ -38,7 +38,9 @@ export type StoreStep =
   | { readonly type: 'displace'; readonly taskId: string }
   /** Removes the task from the load balancers. The withdrawal loop later sets the desired state `to`. */
   | { readonly type: 'withdraw'; readonly taskId: string; readonly to: TaskState; readonly nowMs: number }
-  /** Stops the task's process, and keeps the task. If it receives connections, the withdrawal loop completes this step. */
+  /**
+   * Stops the task's process, and keeps the task. If it receives connections, the withdrawal loop completes this step.
+   */
   | { readonly type: 'halt'; readonly taskId: string; readonly order: StopOrder; readonly nowMs: number }
   /** Begins the next phase of the task's handover, or ends it. */
   | { readonly type: 'handover'; readonly taskId: string; readonly handover: Handover | undefined }

@@ -81,7 +81,9 @@ export class UpdateProgress {
     return this.#byKey.has(key)
   }
 
-  /** Counts the slots that are not serving yet, or among `others`. A failure that the update tolerates holds no slot. */
+  /**
+   * Counts the slots that are not serving yet, or among `others`. A failure that the update tolerates holds no slot.
+   */
   countNotServing(others: Iterable<SlotKey>): number {
     const keys = new Set([...others].filter((key) => this.#byKey.get(key)?.failed !== true))
     for (const { key } of this.#starting) keys.add(key)
@@ -224,7 +226,7 @@ export interface UpdateInput {
   readonly outdated: ReadonlySet<SlotKey>
   /** Replacements that are not running yet, by slot: from a previous leader's update, or for a task that has failed. */
   readonly incoming: ReadonlyMap<SlotKey, Pick<Task, 'id'>>
-  /** Slots whose task is on its way to serve, for any reason. */
+  /** Slots whose task is expected to serve soon, for any reason. */
   readonly busy: ReadonlySet<SlotKey>
   /** Returns true if the slot has a serving task. */
   isServing(key: SlotKey): boolean
@@ -267,8 +269,8 @@ export function decideUpdate(input: UpdateInput): UpdateDecision {
 }
 
 /**
- * Returns the slots to replace now. Those without a serving task go first, because that costs the service nothing. Serving
- * ones share the limit with moves and failures.
+ * Returns the slots to replace now. Those without a serving task go first, because that costs the service nothing.
+ * Serving ones share the limit with moves and failures.
  */
 function chooseSlots(
   { service, busy, isServing }: UpdateInput,

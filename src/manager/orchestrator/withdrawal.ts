@@ -1,7 +1,8 @@
 /**
  * Completes the withdrawal of tasks. Their endpoints have already left the load balancers. When every node with a
  * session has applied that, or after two seconds, the task gets the desired state that stops it.
- * The phases of a `Handover` wait for the nodes in the same way. An optional move is not urgent, so it also waits for requests.
+ * The phases of a `Handover` wait for the nodes in the same way. An optional move is not urgent, so it also waits for
+ * requests.
  */
 import { HandoverPhase, TaskState, type Task } from '../../../proto/gen/objects.ts'
 import { FINISH_TIMEOUT_MS } from '../../shared/http-routes/running-requests.ts'
@@ -23,7 +24,7 @@ const OPEN_REQUESTS_LIMIT_MS = 5 * 60_000
 const REPORT_DELAY_MS = 2_000
 
 /** Tracks which network changes the nodes have applied. */
-export interface ProgrammingTracker {
+export interface WithdrawalTracker {
   /**
    * Returns true when every node with a session has applied all network changes that concern it up to this store index.
    */
@@ -100,7 +101,7 @@ function toNextStep(task: Task): StoreStep {
 }
 
 interface WithdrawalComponents extends LoopComponents {
-  readonly programmed: ProgrammingTracker
+  readonly programmed: WithdrawalTracker
   readonly usage?: ClusterUsage
 }
 
@@ -132,8 +133,8 @@ export function createWithdrawalLoop(components: WithdrawalComponents): LeaderLo
       if (task === undefined) return { steps: [] }
       const nodeLost = isLost(view.get('node', task.nodeId))
       const index = Math.min(withdrawing.get(key) ?? Infinity, indexOf(task))
-      // A negative index is a provisional version: the change that set `withdrawing` is not committed yet, so no node can
-      // have applied it.
+      // A negative index is a provisional version: the change that set `withdrawing` is not committed yet, so no node
+      // can have applied it.
       const isProgrammed = index >= 0 && programmed.allProgrammedSince(index)
       const isFinishing = usage !== undefined && hasMovedOptionally(view, task) && !isIdle(usage, task, nowMs)
       return decideWithdrawal({ task, nodeLost, programmed: isProgrammed, isFinishing, leaderSinceMs, nowMs })

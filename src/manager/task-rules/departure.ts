@@ -37,7 +37,9 @@ export function findDeparture(view: ReadView, service: Service, task: Task): Dep
   return breaksConstraints(service, task, node) && standingOf(view, task) === 'free' ? 'constraint' : undefined
 }
 
-/** Returns how many serving replicas a service gives up at a time. Unlike in an update, a parallelism of 0 means one. */
+/**
+ * Returns how many serving replicas a service gives up at a time. Unlike in an update, a parallelism of 0 means one.
+ */
 export function findMoveLimit({ spec }: Service): number {
   return Math.max(1, spec?.update?.parallelism ?? 1)
 }

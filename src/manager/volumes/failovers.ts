@@ -2,7 +2,7 @@
 import type { Service, Volume } from '../../../proto/gen/objects.ts'
 import { nameOf } from '../../shared/service-spec/lookups.ts'
 import { stackOf } from '../../shared/base/stack-labels.ts'
-import { mayTakeOver } from '../../shared/replication/index.ts'
+import { wouldTakeOver } from '../../shared/replication/index.ts'
 import { findStopOrder, staysStopped } from '../../shared/service-spec/stops.ts'
 import { belongsOn, takesTasks } from '../placement/index.ts'
 import type { ReadView } from '../store/index.ts'
@@ -41,7 +41,7 @@ function isStartedByRelease(view: ReadView, service: Service): boolean {
 /** Returns the volumes that have a standby, but do not fail over because their services are stopped. */
 export function listWaitingFailovers(view: ReadView): readonly Volume[] {
   return [...view.list('volume')].filter(
-    (volume) => volume.replication?.copies.some(mayTakeOver) === true && awaitsStart(view, volume),
+    (volume) => volume.replication?.copies.some(wouldTakeOver) === true && awaitsStart(view, volume),
   )
 }
 
@@ -59,7 +59,7 @@ export function findFailoverNode(view: ReadView, volume: Volume): string | undef
       takesTasks(node) &&
       services.every(({ spec }) => belongsOn(spec?.task, node)) &&
       volumes.every(({ replication }) =>
-        replication?.copies.some((replica) => replica.nodeId === nodeId && mayTakeOver(replica)),
+        replication?.copies.some((replica) => replica.nodeId === nodeId && wouldTakeOver(replica)),
       )
     )
   }

@@ -222,7 +222,7 @@ export function listReceivers({ copies }: Pick<Replication, 'copies'>): readonly
 }
 
 /** Returns true if the replica would take over now. */
-export const mayTakeOver = ({ acknowledged, lacks }: VolumeReplica): boolean => acknowledged && lacks === undefined
+export const wouldTakeOver = ({ acknowledged, lacks }: VolumeReplica): boolean => acknowledged && lacks === undefined
 
 function explainLack(group: Group, copies: readonly VolumeReplica[]): string {
   const lacking = copies.find(({ nodeId, standbySince }) => standbySince > 0 && group.lacks(nodeId) !== '')
@@ -242,7 +242,7 @@ function explainReplicas(group: Group, observation: VolumeObservation, copies: r
     (replica) => replica.current && group.nodes.get(replica.nodeId)?.downForMs === undefined,
   )
   if (current.length + 1 >= desired) {
-    if (desired === 1 || !group.options.automatic || copies.some(mayTakeOver)) return ''
+    if (desired === 1 || !group.options.automatic || copies.some(wouldTakeOver)) return ''
     return `${NO_FAILOVER}, because ${group.obstacle || explainLack(group, copies) || explainMissingStandby(group, copies)}`
   }
   const reasons = copies

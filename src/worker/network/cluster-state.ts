@@ -123,7 +123,7 @@ function withSubstitutes(
 
 /**
  * Returns the items for a node that has no leader, and so would never hear that a task has recovered. Tasks that were
- * restarting count as running. If a service has no ready task, those that run also get its HTTP requests.
+ * restarting count as running. If a service has no serving task, those that run also get its HTTP requests.
  */
 export function withAssumedRecovery(items: AssignedItems): AssignedItems {
   const served = new Set(

@@ -155,7 +155,7 @@ test('a drain takes no further replica while one on a rebooted machine only look
   assert.deepEqual(scene.machine('w2').running(), [])
 })
 
-test('a drained task keeps serving if its successor becomes ready on a machine that shuts down', async () => {
+test('the task of a drained node keeps serving if its successor starts on a machine that shuts down', async () => {
   const scene = await ShutdownScene.with({ other: {} })
   const passChecks = (): void => {
     for (const { worker, taskId } of scene.running('shop_web')) worker.containers.setHealth(taskId, 'healthy')

@@ -13,6 +13,12 @@ test('the wording check accepts stored names, flags, and words that only contain
   assert.deepEqual(checkWording('a.ts', "Type: 'folder', --host-folder, isSecure, 'raft-log-damaged'"), [])
 })
 
+test('the wording check rejects the former words for the life of a task, and accepts their remaining meanings', () => {
+  for (const line of ['hasReadyTask', 'task.draining', 'predecessor.isMove', 'node.eviction', 'retires the old task'])
+    assert.equal(checkWording('a.ts', line).length, 1, line)
+  assert.deepEqual(checkWording('a.ts', "TaskState.READY, a drained node, 'evicted', a retired volume"), [])
+})
+
 test('the wording check rejects a wide comment, but not a wide line of Markdown', () => {
   const line = ` * ${'word '.repeat(24)}`
   assert.deepEqual(checkWording('a.ts', line), ['a.ts:1: wrap this comment at 120 columns'])

@@ -17,7 +17,7 @@ const STEPS: readonly [string, TaskState, TaskState, ReturnType<typeof nextStep>
   ['a replacement is prepared before it may run', S.PREPARING, S.READY, { kind: 'prepare' }],
   ['a replacement holds at READY', S.READY, S.READY, { kind: 'idle' }],
   [
-    'a ready task starts once its desired state is running',
+    'a prepared task starts once its desired state is running',
     S.READY,
     S.RUNNING,
     { kind: 'advance', state: S.STARTING, message: 'starting' },

@@ -55,7 +55,7 @@ export interface SlotDecision {
   readonly incomingId: string | undefined
   /** Its serving task must leave. Decide again with `hasTurn` when the service can spare a replica. */
   readonly awaitsTurn?: boolean
-  /** A task is on its way to serve, so the slot counts against the service's limit. */
+  /** A task is expected to serve soon, so the slot counts against the service's limit. */
   readonly usesLimit?: boolean
   /** Node and state of the task that stays; undefined if there is none. */
   readonly place?: SlotState

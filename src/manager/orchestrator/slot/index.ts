@@ -226,7 +226,7 @@ function decideLimit(
 ): { readonly usesLimit: boolean; readonly wakeAtMs: number | undefined } {
   const free = { usesLimit: false, wakeAtMs: undefined }
   if (input.job) return free
-  // The task still looks serving, but gets no traffic.
+  // The task is still reported as RUNNING, but gets no traffic.
   if (isAwayForReboot(task, input.nodeOf(task), input.nowMs))
     return { usesLimit: true, wakeAtMs: input.nowMs + RECHECK_MS }
   if (stateOf(task) === TaskState.RUNNING) return free

@@ -53,13 +53,15 @@ export function startsFirst({ predecessor, exclusive }: Task, { tasks, startFirs
   return startFirst || hasBegunSo
 }
 
-/** Returns true if the old task may be terminated in favour of the task that stays. The first rule that applies decides. */
+/**
+ * Returns true if the old task may be terminated in favour of the task that stays. The first rule that applies decides.
+ */
 function mayTerminate(old: Task, kept: Task, input: SlotInput): boolean {
   const standing = input.standingOf(old)
   // The move of its volumes says when it stops.
   if (standing === 'moving') return false
   if (isOverdue(old, kept, input)) return true
-  // The new task cannot take over, even if it looks serving.
+  // The new task cannot take over, even if it is reported as RUNNING.
   if (isServing(old, input) && isAwayForReboot(kept, input.nodeOf(kept), input.nowMs)) return false
   // The old task keeps serving, unless it holds the only room on a node that works.
   if (hasProcess(old.status) && isBlockedByNode(kept, input.nodeOf(kept)))

@@ -79,8 +79,8 @@ export function chooseBuildNode(view: ReadView, place: BuildPlace): Node {
   return best
 }
 
-const toRefusalCode = (unready: readonly Node[]): string =>
-  unready.some(({ description }) => description?.diskNearlyFull) ? 'no-space' : 'no-build-node'
+const toRefusalCode = (unusable: readonly Node[]): string =>
+  unusable.some(({ description }) => description?.diskNearlyFull) ? 'no-space' : 'no-build-node'
 
 /**
  * Returns the managers that can pack mounted files into an image. Managers always do this, because packing runs none of

@@ -32,7 +32,7 @@ export const VolumeForecast = z.object({
 })
 export type VolumeForecast = Infer<typeof VolumeForecast>
 
-/** A service that would have no ready task for a while. */
+/** A service that would have no serving task for a while. */
 export const PauseForecast = z.object({
   Service: TEXT,
   /** Follows the service's name in a sentence: how long it is down, and why. */

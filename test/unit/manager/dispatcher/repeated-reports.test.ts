@@ -4,7 +4,7 @@ import { test } from 'node:test'
 import { ControlService } from '../../../../proto/gen/control.ts'
 import { NodeAvailability, NodeDescription, TaskState, TaskStatus, type Task } from '../../../../proto/gen/objects.ts'
 import { writeNode, writeStatus } from '../../../../src/manager/dispatcher/leader/writes.ts'
-import { READY_TIMEOUT_MS } from '../../../../src/manager/task-rules/departure.ts'
+import { SERVING_TIMEOUT_MS } from '../../../../src/manager/task-rules/departure.ts'
 import { OLD_TASK_WAIT_MS } from '../../../../src/manager/task-rules/restart.ts'
 import { ReleaseScene } from '../../../sim/release-scene.ts'
 import { serviceSpec } from '../control/cluster.ts'
@@ -82,7 +82,7 @@ for (const [what, repeat] of Object.entries(REPEATS)) {
     const ended = read(scene, task).status ?? assert.fail()
     assert.deepEqual([ended.state, read(scene, bystander).desiredState], [TaskState.SHUTDOWN, TaskState.RUNNING])
 
-    await repeatFor(scene, READY_TIMEOUT_MS + PERIOD_MS, (count) => report(scene, task, repeat(ended, count)))
+    await repeatFor(scene, SERVING_TIMEOUT_MS + PERIOD_MS, (count) => report(scene, task, repeat(ended, count)))
     assert.deepEqual(other.running(), [])
   })
 
@@ -105,7 +105,7 @@ test('an exit that is reported after its deadline gives the next task no further
   await drain(scene, liar.nodeId)
   await scene.run(5_000)
   await drain(scene, other.nodeId)
-  await scene.run(READY_TIMEOUT_MS - PERIOD_MS)
+  await scene.run(SERVING_TIMEOUT_MS - PERIOD_MS)
   assert.equal(other.running().length, 1)
   await report(scene, task, { ...task.status!, state: TaskState.SHUTDOWN })
   await scene.run(2 * OLD_TASK_WAIT_MS)
@@ -125,7 +125,7 @@ test("a node that keeps announcing its shutdown does not hold up another node's 
   await scene.run(5_000)
   assert.equal(other.running().length, 1)
 
-  await repeatFor(scene, READY_TIMEOUT_MS, async () => {
+  await repeatFor(scene, SERVING_TIMEOUT_MS, async () => {
     await describe(description)
     await describe(announcement)
   })

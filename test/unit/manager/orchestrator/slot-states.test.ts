@@ -8,7 +8,7 @@ import { Meta, NodeStatus, NodeState, RestartCondition, TaskState } from '../../
 import type { DeepPartial, Node, Task } from '../../../../proto/gen/objects.ts'
 import { decideSlot, type SlotDecision, type SlotInput } from '../../../../src/manager/orchestrator/slot/index.ts'
 import type { StoreStep } from '../../../../src/manager/orchestrator/steps.ts'
-import { READY_TIMEOUT_MS } from '../../../../src/manager/task-rules/departure.ts'
+import { SERVING_TIMEOUT_MS } from '../../../../src/manager/task-rules/departure.ts'
 import { isDead, isDrained, isLost, shouldRun, stateOf } from '../../../../src/manager/task-rules/task-life.ts'
 import type { VolumeStanding } from '../../../../src/manager/volumes/index.ts'
 import { messageOf } from '../../../../src/shared/base/errors.ts'
@@ -106,7 +106,7 @@ const isDirty = ({ specVersion }: Task): boolean => specVersion !== CURRENT_SPEC
 const BLANK = task('made', NEW, { nodeId: '', specVersion: CURRENT_SPEC })
 
 function toInput(slot: Slot, tasks: readonly Task[]): SlotInput {
-  const nowMs = NOW_MS + (slot.isLate ? READY_TIMEOUT_MS : 0)
+  const nowMs = NOW_MS + (slot.isLate ? SERVING_TIMEOUT_MS : 0)
   const stop = slot.isStopped ? { order: { id: 'stop', isRestart: false }, isDue: true } : undefined
   const meta = Meta.create({ createdAtMs: nowMs, updatedAtMs: nowMs })
   return {
@@ -172,7 +172,7 @@ function checkSeries(slot: Slot): void {
   const isAloneAndReady = slot.tasks.length === 1 && old !== undefined && shouldRun(old) && stateOf(old) === RUNNING
   const isHealthy = isAloneAndReady && !isLost(nodeOf(old)) && slot.standing === 'free'
   if (isHealthy && slot.restarts && !slot.isStopped && !slot.hasTurn)
-    assert.deepEqual(tasks, slot.tasks, '7: a ready task is left alone until its turn')
+    assert.deepEqual(tasks, slot.tasks, '7: a serving task is left alone until its turn')
 
   const isMovable = (each: Task): boolean => each.id !== 'old' || slot.standing === 'free'
   const staysOnDrained = active.some((each) => isDrained(nodeOf(each)) && isMovable(each))

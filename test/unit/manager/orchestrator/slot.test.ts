@@ -77,8 +77,8 @@ const nodeFault = { status: { error: 'its node cannot write to its disk', cause:
 const runsOnce = { spec: { restart: { condition: RestartCondition.NONE } } }
 const oneRestart = { spec: { restart: { maxAttempts: 1 } } }
 
-const DRAINING = [node('n1', { drained: true }), node('n2')]
-/** The replacement of task a, which has not been ready for so many seconds. */
+const DRAINED = [node('n1', { drained: true }), node('n2')]
+/** The replacement of task a, which has not served for so many seconds. */
 const successor = (state: TaskState, seconds: number, more: DeepPartial<Task> = {}): Task =>
   task('b', state, {
     nodeId: 'n2',
@@ -92,17 +92,17 @@ const unplaceable = { nodeId: '', desiredState: READY, status: { error: 'no suit
 
 const cases: readonly Case[] = [
   {
-    name: 'a ready task on a drained node waits for its turn',
+    name: 'a serving task on a drained node waits for its turn',
     tasks: [task('a', RUNNING)],
-    nodes: DRAINING,
+    nodes: DRAINED,
     hasTurn: false,
     steps: [],
     usesLimit: false,
   },
   {
-    name: 'a task that is not ready leaves without a turn, and its replacement uses the limit',
+    name: 'a task that is not serving leaves without a turn, and its replacement uses the limit',
     tasks: [task('a', TaskState.STARTING)],
-    nodes: DRAINING,
+    nodes: DRAINED,
     hasTurn: false,
     steps: ['new READY'],
     usesLimit: true,
@@ -110,7 +110,7 @@ const cases: readonly Case[] = [
   {
     name: 'a task whose volumes move needs no turn',
     tasks: [task('a', RUNNING)],
-    nodes: DRAINING,
+    nodes: DRAINED,
     standings: { a: 'moving' },
     hasTurn: false,
     steps: ['new READY'],
@@ -118,21 +118,21 @@ const cases: readonly Case[] = [
   {
     name: 'a server is asked for its sockets before it moves, even with start-first',
     tasks: [task('a', RUNNING, served)],
-    nodes: DRAINING,
+    nodes: DRAINED,
     startFirst: true,
     steps: ['count-sockets', 'new READY'],
   },
   {
     name: 'a server keeps running for fifteen seconds while its sockets are counted',
     tasks: [task('a', RUNNING, { reportsSockets: true }), successor(READY, 1, { desiredState: READY, ...newer })],
-    nodes: DRAINING,
+    nodes: DRAINED,
     steps: [],
     wakeInMs: 14_000,
   },
   {
     name: 'a start-first move waits five minutes for its replacement',
     tasks: [task('a', RUNNING), successor(TaskState.STARTING, 299, overlapping)],
-    nodes: DRAINING,
+    nodes: DRAINED,
     steps: [],
     usesLimit: true,
     wakeInMs: 1_000,
@@ -140,7 +140,7 @@ const cases: readonly Case[] = [
   {
     name: 'after five minutes the old task leaves anyway, and so may the next one',
     tasks: [task('a', RUNNING), successor(TaskState.STARTING, 300, overlapping)],
-    nodes: DRAINING,
+    nodes: DRAINED,
     steps: ['a → SHUTDOWN'],
     usesLimit: false,
   },
@@ -156,7 +156,7 @@ const cases: readonly Case[] = [
   {
     name: 'with stop-first, the five minutes begin when the old task has exited',
     tasks: [task('a', SHUTDOWN, { desiredState: SHUTDOWN }), successor(TaskState.STARTING, 600)],
-    nodes: DRAINING,
+    nodes: DRAINED,
     steps: [],
     usesLimit: true,
     wakeInMs: 300_000,
@@ -164,21 +164,21 @@ const cases: readonly Case[] = [
   {
     name: 'replacements that keep failing share one deadline',
     tasks: [successor(FAILED, 300)],
-    nodes: DRAINING,
+    nodes: DRAINED,
     steps: ['b → SHUTDOWN', 'new READY in 5000'],
     usesLimit: false,
   },
   {
     name: 'a replacement with nowhere to go holds up no other replica',
     tasks: [task('a', RUNNING), successor(PENDING, 1, unplaceable)],
-    nodes: DRAINING,
+    nodes: DRAINED,
     steps: ['a → SHUTDOWN'],
     usesLimit: false,
   },
   {
     name: 'a task stays on a drained node while the other nodes are only silent',
     tasks: [task('a', RUNNING), successor(PENDING, 1, unplaceable)],
-    nodes: DRAINING,
+    nodes: DRAINED,
     expectsRoom: true,
     steps: [],
     usesLimit: true,
@@ -324,7 +324,7 @@ const cases: readonly Case[] = [
     steps: ['a → SHUTDOWN'],
   },
   {
-    name: 'a task keeps running while its data is copied, although its replacement is ready',
+    name: 'a task keeps running while its data is copied, although its replacement is prepared',
     tasks: [task('a', RUNNING), task('b', READY, { nodeId: 'n2', desiredState: READY, ...newer })],
     nodes: [node('n1'), node('n2')],
     standings: { a: 'moving', b: 'anchored' },
@@ -383,13 +383,13 @@ const cases: readonly Case[] = [
     steps: ['a → SHUTDOWN', 'new RUNNING'],
   },
   {
-    name: 'a drained node keeps its task until the replacement is ready',
+    name: 'a drained node keeps its task until the replacement is prepared',
     tasks: [task('a', RUNNING)],
     nodes: [node('n1', { drained: true })],
     steps: ['new READY'],
   },
   {
-    name: 'the task of a drained node stops when its replacement is ready, and is withdrawn first if it serves',
+    name: 'the task of a drained node stops when its replacement is prepared, and is withdrawn first if it serves',
     tasks: [task('a', RUNNING, served), task('b', READY, { nodeId: 'n2', desiredState: READY, ...newer })],
     nodes: [node('n1', { drained: true }), node('n2')],
     steps: ['a withdraws to SHUTDOWN'],
@@ -441,7 +441,7 @@ const cases: readonly Case[] = [
     wakeInMs: 299_000,
   },
   {
-    name: 'the outdated task stops when its replacement is ready',
+    name: 'the outdated task stops when its replacement is prepared',
     tasks: [task('a', RUNNING), task('b', READY, { desiredState: READY, ...newer })],
     dirty: ['a'],
     steps: ['a → SHUTDOWN'],
