@@ -73,12 +73,12 @@ export function meshPorts(model: Model): readonly RulesMeshPort[] {
   const ingress = overlaysInUse(model).find((network) => network.ingress)
   if (cluster === undefined || ingress === undefined) return []
   const endpoints = endpointsOn(cluster, ingress.id)
-  return servicesOn(cluster, ingress.id).flatMap((service) => {
-    const addresses = backendsOf(endpoints, service.serviceId)
-    return service.ports.flatMap((port): readonly RulesMeshPort[] => {
-      if (port.hostAddress === undefined) return [{ ...port, backends: addresses }]
+  return servicesOn(cluster, ingress.id).flatMap(({ serviceId, ports }) => {
+    const backends = backendsOf(endpoints, serviceId)
+    return ports.flatMap((port): readonly RulesMeshPort[] => {
+      if (port.hostAddress === undefined) return [{ ...port, serviceId, backends }]
       const hostAddress = addressWithin(port.hostAddress, model.hostAddresses ?? [])
-      return hostAddress === undefined ? [] : [{ ...port, hostAddress, backends: addresses }]
+      return hostAddress === undefined ? [] : [{ ...port, serviceId, hostAddress, backends }]
     })
   })
 }

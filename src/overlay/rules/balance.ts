@@ -8,11 +8,13 @@
  * no elements, and its lookup finds nothing. Without another rule, the connection would be refused. So the second rule
  * sends it to the first backend. Even if the change removes this backend, it still runs: its task is stopped only after
  * the change is acknowledged.
+ *
+ * @param portLookup finds the port to translate to, as `KEY map @name`; without it, a packet keeps its port
  */
-export function balanceRules(backends: readonly string[], port?: number): readonly string[] {
-  const suffix = port === undefined ? '' : `:${port}`
+export function balanceRules(backends: readonly string[], portLookup?: string): readonly string[] {
+  const suffix = portLookup === undefined ? '' : ` : ${portLookup}`
   // nft refuses `dnat to address:port` unless the rule also checks the transport protocol.
-  const guard = port === undefined ? '' : 'meta l4proto { tcp, udp, sctp } '
+  const guard = portLookup === undefined ? '' : 'meta l4proto { tcp, udp, sctp } '
   const [first] = backends
   if (first === undefined) return []
   const plain = `${guard}dnat to ${first}${suffix}`

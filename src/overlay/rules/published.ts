@@ -18,12 +18,13 @@ export interface RulesForward {
 }
 
 export interface RulesMeshPort {
+  readonly serviceId: string
   readonly protocol: 'tcp' | 'udp' | 'sctp'
   readonly publishedPort: number
   readonly targetPort: number
   /** The only address of the host at which the port is open. */
   readonly hostAddress?: string
-  /** Addresses of the backends on the ingress network, in order. */
+  /** Addresses of the service's backends on the ingress network, in order. All its ports have the same. */
   readonly backends: readonly string[]
 }
 
@@ -41,54 +42,14 @@ const portKey = (protocol: string, port: number): string => `${protocol} . ${por
 
 const isWildcard = (address: string): boolean => address === '' || address === '0.0.0.0' || address === '::'
 
-/** Ports of the mesh that share a chain. */
-interface MeshRange {
-  readonly first: RulesMeshPort
-  readonly ports: RulesMeshPort[]
-}
+const toChainName = (serviceId: string): string => `e_p_${serviceId}`
 
-const toChainName = ({ first, ports }: MeshRange): string =>
-  `e_p_${first.protocol}_${first.publishedPort}${ports.length > 1 ? '_range' : ''}`
-
-/**
- * Groups consecutive ports that lead to the same ports of the same backends, and leaves out those without backends.
- *
- * A chain is rewritten whenever a backend changes, and no container of the node starts meanwhile. With a chain for each
- * port, a range of 2,000 ports would take the kernel seconds each time.
- */
-function toRanges(mesh: readonly RulesMeshPort[]): readonly MeshRange[] {
-  const ranges: MeshRange[] = []
-  // Docker's client lists the ports of a range in random order.
-  for (const port of mesh.toSorted(byProtocolAndPort)) {
-    if (port.backends.length === 0) continue
-    const last = ranges.at(-1)
-    if (last !== undefined && continuesRange(last, port)) last.ports.push(port)
-    else ranges.push({ first: port, ports: [port] })
-  }
-  return ranges
-}
-
-function byProtocolAndPort(left: RulesMeshPort, right: RulesMeshPort): number {
-  if (left.protocol === right.protocol) return left.publishedPort - right.publishedPort
-  return left.protocol < right.protocol ? -1 : 1
-}
-
-function continuesRange({ first, ports }: MeshRange, next: RulesMeshPort): boolean {
-  return (
-    next.publishedPort === first.publishedPort + ports.length &&
-    next.protocol === first.protocol &&
-    next.hostAddress === first.hostAddress &&
-    first.targetPort === first.publishedPort &&
-    next.targetPort === next.publishedPort &&
-    next.backends.length === first.backends.length &&
-    next.backends.every((backend, index) => backend === first.backends[index])
-  )
-}
+const hasBackends = ({ backends }: RulesMeshPort): boolean => backends.length > 0
 
 export function addPublishing(builder: RulesetBuilder, input: PublishedPorts, words: FamilyWords): void {
   const { family: ip } = words
-  const ranges = toRanges(input.mesh)
-  addPortSets(builder, input, ranges, words)
+  addPortSets(builder, input, words)
+  addBalancers(builder, input.mesh.filter(hasBackends))
   const isLimited = input.mesh.some((port) => port.hostAddress !== undefined)
   const forward = (key: string, suffix: string): readonly string[] => [
     `${key} @e_fwd${suffix}_overlay ${INTO_OVERLAY}`,
@@ -100,11 +61,6 @@ export function addPublishing(builder: RulesetBuilder, input: PublishedPorts, wo
     ...forward(`meta l4proto . ${ip} daddr . th dport`, '_addr'),
     ...forward('meta l4proto . th dport', ''),
   ])
-  for (const range of ranges) {
-    // Without a port, the rule keeps the port of each packet.
-    const targetPort = range.ports.length > 1 ? undefined : range.first.targetPort
-    builder.chain(toChainName(range), [INTO_OVERLAY, ...balanceRules(range.first.backends, targetPort)])
-  }
   // Packets between link-local addresses cannot be routed to a container. essaimd relays them.
   const routable = ip === 'ip6' ? 'ip6 daddr != fe80::/16 ' : ''
   const published = `${routable}fib daddr type local jump e_dnat`
@@ -120,12 +76,28 @@ export function addPublishing(builder: RulesetBuilder, input: PublishedPorts, wo
   builder.chain('e_out', [`${own}oifname != @e_overlays ${published}`], 'type nat hook output priority -100')
 }
 
-function addPortSets(
-  builder: RulesetBuilder,
-  input: PublishedPorts,
-  ranges: readonly MeshRange[],
-  { address }: FamilyWords,
-): void {
+/**
+ * Adds a chain for each service, which chooses a backend and looks up the target port.
+ *
+ * A chain is rewritten whenever a backend changes, and no container of the node starts meanwhile. With a chain for each
+ * port, a service with 2,000 ports would take the kernel seconds each time.
+ */
+function addBalancers(builder: RulesetBuilder, ports: readonly RulesMeshPort[]): void {
+  if (ports.length === 0) return
+  builder.map(
+    'e_target_ports',
+    'type inet_proto . inet_service : inet_service',
+    ports.map(({ protocol, publishedPort, targetPort }) => [portKey(protocol, publishedPort), String(targetPort)]),
+  )
+  const backendsByService = new Map(ports.map(({ serviceId, backends }) => [serviceId, backends]))
+  for (const [serviceId, backends] of backendsByService) {
+    const balancing = balanceRules(backends, 'meta l4proto . th dport map @e_target_ports')
+    // A packet finds no target port while the table is replaced (see `planWhole`). It is sent again after a drop.
+    builder.chain(toChainName(serviceId), [INTO_OVERLAY, ...balancing, 'drop'])
+  }
+}
+
+function addPortSets(builder: RulesetBuilder, input: PublishedPorts, { address }: FamilyWords): void {
   const target = (forward: RulesForward): string => `${forward.targetAddress} . ${forward.targetPort}`
   if (input.bridges.some((bridge) => bridge.direct !== undefined)) {
     // A port for one address of the host, such as 127.0.0.1, stays closed to others.
@@ -145,8 +117,7 @@ function addPortSets(
     builder.map(`e_fwd${suffix}`, `type ${type} : ${address} . inet_service`, targets)
     builder.set(`e_fwd${suffix}_overlay`, `type ${type}`, forwards.filter((each) => each.isOnOverlay).map(keyOf))
     const mesh = input.mesh.filter(({ hostAddress }) => (hostAddress !== undefined) === isBound)
-    const served = ranges.filter(({ first }) => (first.hostAddress !== undefined) === isBound)
-    if (!isBound || mesh.length > 0) addMeshSets(builder, mesh, served, suffix, type)
+    if (!isBound || mesh.length > 0) addMeshSets(builder, mesh, suffix, type)
   }
   builder.set(
     'e_relayed',
@@ -155,23 +126,17 @@ function addPortSets(
   )
 }
 
-function addMeshSets(
-  builder: RulesetBuilder,
-  ports: readonly RulesMeshPort[],
-  ranges: readonly MeshRange[],
-  suffix: string,
-  type: string,
-): void {
+function addMeshSets(builder: RulesetBuilder, ports: readonly RulesMeshPort[], suffix: string, type: string): void {
   const keyOf = ({ protocol, hostAddress, publishedPort }: RulesMeshPort): string =>
     [protocol, ...(hostAddress === undefined ? [] : [hostAddress]), publishedPort].join(' . ')
   builder.map(
     `e_pub${suffix}`,
     `type ${type} : verdict`,
-    ranges.flatMap((range) => range.ports.map((port) => [keyOf(port), `goto ${toChainName(range)}`] as const)),
+    ports.filter(hasBackends).map((port) => [keyOf(port), `goto ${toChainName(port.serviceId)}`]),
   )
   builder.map(
     `e_mesh_ports${suffix}`,
     `type ${type} : verdict`,
-    ports.map((port) => [keyOf(port), untranslatedVerdict(port.backends.length > 0)]),
+    ports.map((port) => [keyOf(port), untranslatedVerdict(hasBackends(port))]),
   )
 }

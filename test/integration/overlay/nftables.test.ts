@@ -144,11 +144,17 @@ const HOST: HostRulesInput = {
     { protocol: 'tcp', hostAddress: '', hostPort: 81, targetAddress: '10.0.4.2', targetPort: 81, isOnOverlay: true },
   ],
   mesh: [
-    { protocol: 'tcp', publishedPort: 443, targetPort: 8443, backends: ['10.0.0.5', '10.0.0.6', '10.0.0.7'] },
-    { protocol: 'sctp', publishedPort: 444, targetPort: 8443, backends: ['10.0.0.5'] },
-    { protocol: 'udp', publishedPort: 445, targetPort: 8443, backends: [] },
-    { protocol: 'udp', publishedPort: 500, targetPort: 500, backends: ['10.0.0.5', '10.0.0.6'] },
-    { protocol: 'udp', publishedPort: 501, targetPort: 501, backends: ['10.0.0.5', '10.0.0.6'] },
+    {
+      serviceId: 'web',
+      protocol: 'tcp',
+      publishedPort: 443,
+      targetPort: 8443,
+      backends: ['10.0.0.5', '10.0.0.6', '10.0.0.7'],
+    },
+    { serviceId: 'signals', protocol: 'sctp', publishedPort: 444, targetPort: 8443, backends: ['10.0.0.5'] },
+    { serviceId: 'idle', protocol: 'udp', publishedPort: 445, targetPort: 8443, backends: [] },
+    { serviceId: 'media', protocol: 'udp', publishedPort: 500, targetPort: 500, backends: ['10.0.0.5', '10.0.0.6'] },
+    { serviceId: 'media', protocol: 'udp', publishedPort: 501, targetPort: 501, backends: ['10.0.0.5', '10.0.0.6'] },
   ],
   selfPairs: [['10.0.1.5', '10.0.0.5']],
   apart: ['172.17.0.2'],
@@ -280,13 +286,22 @@ const SEQUENCES: Readonly<Record<string, readonly Ruleset[]>> = {
     hostRuleset({
       ...HOST,
       vxlanPort: undefined,
-      mesh: [{ protocol: 'tcp', publishedPort: 443, targetPort: 8443, backends: ['10.0.0.6'] }],
+      mesh: [{ serviceId: 'web', protocol: 'tcp', publishedPort: 443, targetPort: 8443, backends: ['10.0.0.6'] }],
     }),
   ],
   'the table of a host that loses its last mesh port on one address': [
     hostRuleset({
       ...HOST,
-      mesh: [{ protocol: 'tcp', hostAddress: '127.0.0.1', publishedPort: 81, targetPort: 80, backends: ['10.0.0.6'] }],
+      mesh: [
+        {
+          serviceId: 'admin',
+          protocol: 'tcp',
+          hostAddress: '127.0.0.1',
+          publishedPort: 81,
+          targetPort: 80,
+          backends: ['10.0.0.6'],
+        },
+      ],
     }),
     hostRuleset({ ...HOST, mesh: [] }),
   ],

@@ -15,6 +15,7 @@ for (const [map, place] of [
   ['e_zones', 'web'],
   ['e_marks', 'web'],
   ['e_pub', 'host'],
+  ['e_target_ports', 'host'],
   ['e_vips', 'client'],
 ] as const) {
   it(`open and new connections survive a moment in which ${map} is empty`, async (t) => {

@@ -26,7 +26,7 @@ describe('rules as messages (test/integration/overlay/nftables.test.ts compares 
   it('the nftables encoder keeps the sets of a rule apart', () => {
     const { sets, setIds, code } = compileRule(
       'ip',
-      'meta l4proto { tcp, udp } dnat to numgen inc mod 2 map { 0 : 10.0.0.1, 1 : 10.0.0.2 }:80',
+      'meta l4proto { tcp, udp } dnat to numgen inc mod 2 map { 0 : 10.0.0.1, 1 : 10.0.0.2 } : th dport map @e_ports',
     )
     assert.deepEqual(
       sets.map(({ elements }) => elements.map(([key]) => key.toString('hex'))),

@@ -1,46 +1,35 @@
-/** The work for a change of backends must not grow with a range of published ports. */
+/** The work for a change of backends must not grow with the number of published ports. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { planChange, RulesetBuilder, type Ruleset } from '../../../src/overlay/model/ruleset.ts'
 import { addPublishing, type RulesMeshPort } from '../../../src/overlay/rules/published.ts'
 import { IPV4 } from '../../../src/overlay/rules/words.ts'
 
-function toRuleset(mesh: readonly RulesMeshPort[]): Ruleset {
+type Mapping = (index: number) => Omit<RulesMeshPort, 'serviceId' | 'backends'>
+
+const MAPPINGS: Readonly<Record<string, Mapping>> = {
+  'a range': (index) => ({ protocol: 'udp', publishedPort: 10_000 + index, targetPort: 10_000 + index }),
+  'a shifted range': (index) => ({ protocol: 'udp', publishedPort: 10_000 + index, targetPort: 20_000 + index }),
+  'scattered ports': (index) => ({
+    protocol: index % 2 === 0 ? 'tcp' : 'udp',
+    publishedPort: 10_000 + 7 * index,
+    targetPort: 80 + (index % 5),
+    ...(index % 3 === 0 && { hostAddress: '192.0.2.1' }),
+  }),
+}
+
+function toRuleset(mapping: Mapping, ports: number, backends: readonly string[]): Ruleset {
+  const mesh = Array.from({ length: ports }, (_, index) => ({ ...mapping(index), serviceId: 'media', backends }))
   const builder = new RulesetBuilder('ip')
   addPublishing(builder, { bridges: [], forwards: [], relayed: [], mesh }, IPV4)
   return builder.build()
 }
 
-function toPort(publishedPort: number, others: Partial<RulesMeshPort> = {}): RulesMeshPort {
-  return { protocol: 'udp', publishedPort, targetPort: publishedPort, backends: ['10.0.0.5'], ...others }
+for (const [name, mapping] of Object.entries(MAPPINGS)) {
+  test(`a new backend of ${name} is the same change with 2,001 ports as with one`, () => {
+    const addBackend = (ports: number) =>
+      planChange(toRuleset(mapping, ports, ['10.0.0.5']), toRuleset(mapping, ports, ['10.0.0.5', '10.0.0.6']))
+    assert.notEqual(addBackend(1), undefined)
+    assert.deepEqual(addBackend(2_001), addBackend(1))
+  })
 }
-
-/** Returns the rule that translates the packets for a port. */
-function findRule({ sets, chains }: Ruleset, key: string): string {
-  const verdict = sets.get('e_pub')?.elements.get(key) ?? assert.fail(`${key} is not published`)
-  return chains.get(verdict.replace('goto ', ''))?.rules.at(-1) ?? assert.fail(`${key} has no chain`)
-}
-
-test('a new backend of a range of 2,001 unordered ports rewrites one chain', () => {
-  const toRange = (...backends: readonly string[]): Ruleset =>
-    toRuleset(Array.from({ length: 2_001 }, (_, index) => toPort(10_000 + ((index * 7) % 2_001), { backends })))
-  const change = planChange(toRange('10.0.0.5'), toRange('10.0.0.5', '10.0.0.6'))
-  assert.deepEqual(
-    change?.commands.map((command) => command.do),
-    ['flush chain', 'add rules'],
-  )
-})
-
-test('a port next to a range keeps its own backends and target port', () => {
-  const ruleset = toRuleset([
-    toPort(79, { targetPort: 8079 }),
-    toPort(80),
-    toPort(81),
-    toPort(82, { backends: ['10.0.0.6'] }),
-    toPort(83, { backends: ['10.0.0.6'], targetPort: 8083 }),
-  ])
-  assert.deepEqual(
-    [79, 80, 81, 82, 83].map((port) => findRule(ruleset, `udp . ${port}`).split('dnat to ')[1]),
-    ['10.0.0.5:8079', '10.0.0.5', '10.0.0.5', '10.0.0.6:82', '10.0.0.6:8083'],
-  )
-})

@@ -306,11 +306,11 @@ class Compiler {
     return this.#sets.push({ key, value, elements }) - 1
   }
 
-  /** Parses `KEY map @name`. The value is loaded into the register that the expression reads. */
-  putFromMap(expression: x.Expression): void {
+  /** Parses `KEY map @name`. The value is loaded into the register at `slot`, which the expression reads. */
+  putFromMap(expression: x.Expression, slot = 0): void {
     const parts = this.#selectors('.')
     this.#expect('map')
-    this.put(...loads(parts), x.lookupMap(this.#setName(), 'value'), expression)
+    this.put(...loads(parts, slot), x.lookupMap(this.#setName(), 'value', slot), expression)
   }
 
   /** Parses `or MARK` or `and MARK`. */
@@ -342,8 +342,8 @@ class Compiler {
     return this.#family === 'ip6' ? TYPES.ipv6_addr : TYPES.ipv4_addr
   }
 
-  #nat(portSlot?: number, constant = false): x.Expression {
-    return x.destinationNat(this.#family === 'ip6', portSlot, constant)
+  #nat(portSlot?: number, isPortSeparate = false): x.Expression {
+    return x.destinationNat(this.#family === 'ip6', portSlot, isPortSeparate)
   }
 
   /** Translates the destination to the address and port in a map. */
@@ -356,23 +356,25 @@ class Compiler {
     this.put(...loadNumber(Number(this.next())))
     this.#expect('map')
     this.put(x.lookupMap(this.#anonymousMap(TYPES.integer, this.#address), 'value'))
-    this.#natPort(this.#tokens[this.#at]?.startsWith(':') === true ? this.next().slice(1) : undefined)
+    this.#natMappedPort()
   }
 
   natTo(target: string): void {
     const [, address = '', port] =
       /^\[?(.*?)\]?(?::(\d+))?$/.exec(this.#family === 'ip6' && !target.startsWith('[') ? `[${target}]` : target) ?? []
     this.put(x.immediate(this.#address.parse(address), 0))
-    this.#natPort(port)
+    if (port === undefined) this.#natMappedPort()
+    else this.put(x.immediate(TYPES.inet_service.parse(port), PORT_SLOT), this.#nat(PORT_SLOT, true))
   }
 
   natFrom(address: string): void {
     this.put(x.immediate(this.#address.parse(address), 0), x.sourceNat(this.#family === 'ip6'))
   }
 
-  #natPort(port: string | undefined): void {
-    if (port === undefined) this.put(this.#nat())
-    else this.put(x.immediate(TYPES.inet_service.parse(port), PORT_SLOT), this.#nat(PORT_SLOT, true))
+  /** Parses `: KEY map @name` after an address. Without it, the packet keeps its port. */
+  #natMappedPort(): void {
+    if (this.#accepts(':')) this.putFromMap(this.#nat(PORT_SLOT, true), PORT_SLOT)
+    else this.put(this.#nat())
   }
 }
 
@@ -380,8 +382,8 @@ class Compiler {
 const PORT_SLOT = 4
 
 /** Loads the parts one after the other, each into its own slots. */
-function loads(parts: readonly (readonly [string, Selector])[]): readonly x.Expression[] {
-  let slot = 0
+function loads(parts: readonly (readonly [string, Selector])[], firstSlot = 0): readonly x.Expression[] {
+  let slot = firstSlot
   return parts.map(([, { type, load }]) => {
     const expression = load(slot, type.bytes)
     slot += slotsOf(type)

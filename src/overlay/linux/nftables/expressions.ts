@@ -169,10 +169,10 @@ export const lookup = (set: SetReference, inverted: boolean): Expression =>
   })
 
 /** Looks up the register's value in a map. Loads the result into the register, or applies the verdict. */
-export const lookupMap = (map: SetReference, what: 'value' | 'verdict'): Expression =>
+export const lookupMap = (map: SetReference, what: 'value' | 'verdict', slot = 0): Expression =>
   expression('lookup', (w, setIds) => {
     writeSet(
-      w.attrU32BE(2, registerAt(0)).attrU32BE(3, what === 'verdict' ? REGISTER_VERDICT : registerAt(0)),
+      w.attrU32BE(2, registerAt(slot)).attrU32BE(3, what === 'verdict' ? REGISTER_VERDICT : registerAt(slot)),
       map,
       'map',
       setIds,
@@ -273,15 +273,15 @@ const NAT_PORT = 2
  * Translates the destination to the address in the first slot.
  *
  * @param portSlot slot of the port
- * @param constant whether the port is a constant in the rule; nft sets a flag for this
+ * @param isPortSeparate whether the rule gives the port apart from the address; nft sets a flag for this
  */
-export const destinationNat = (ipv6: boolean, portSlot?: number, constant = false): Expression =>
+export const destinationNat = (ipv6: boolean, portSlot?: number, isPortSeparate = false): Expression =>
   expression('nat', (w) => {
     w.attrU32BE(1, NAT_DNAT)
       .attrU32BE(2, ipv6 ? NFPROTO_IPV6 : NFPROTO_IPV4)
       .attrU32BE(3, registerAt(0))
     if (portSlot !== undefined) w.attrU32BE(5, registerAt(portSlot))
-    if (constant) w.attrU32BE(7, NAT_PORT)
+    if (isPortSeparate) w.attrU32BE(7, NAT_PORT)
   })
 
 /** Translates the source to the address in the first slot. */
