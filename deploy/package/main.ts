@@ -104,6 +104,6 @@ function readControl(name: string, target: Architecture | 'all', installedKiB: n
     .replaceAll('@VERSION@', version)
     .replace('@ARCHITECTURE@', target)
     .replace('@INSTALLED@', String(installedKiB))
-  const scripts = readFiles(source, ['postinst', 'prerm', 'postrm']).map(toExecutable)
+  const scripts = readFiles(source, ['preinst', 'postinst', 'prerm', 'postrm']).map(toExecutable)
   return [{ path: 'control', content: Buffer.from(control) }, ...scripts]
 }

@@ -13,6 +13,7 @@ export const FEATURE_LEVEL = 13
 /**
  * The level of the oldest build that can be in a cluster with this one. Its features need no check. A store from an old
  * disk or backup may have a lower level, but gets these features too, so all new log entries have at least this level.
+ * Raise it together with the version in deploy/package/debian/essaim/preinst, and with test/kit/previous-commit.ts.
  */
 export const OLDEST_LEVEL = 12
 
