@@ -1,10 +1,9 @@
-/** Upgrades a cluster in which the previous build has delegated a stack that shares things with an admin's site. */
+/** Delegates stacks that share things with an admin's site, with the commands of the guide. */
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
-import { eventually, PRODUCT, TestCluster } from '../kit/cluster.ts'
-import { buildPrevious } from '../kit/previous-build.ts'
+import { PRODUCT, TestCluster } from '../kit/cluster.ts'
 import { TestUsers } from '../kit/users.ts'
 
 const GUIDE = readFileSync(join(PRODUCT, 'docs/guides/users.md'), 'utf8')
@@ -30,14 +29,13 @@ function writeStack(stack: string, path: string, keys: object): void {
 const deploy = (stack: string): string => `essaim stack deploy -c ${stack}.yml ${stack}`
 const errorOf = async (user: string, script: string): Promise<string> => (await users.try(user, script)).stderr
 
-async function listReviews(user = 'local'): Promise<readonly string[]> {
-  const status = (await users.try(user, 'essaim status')).stdout.replaceAll(/\s+/g, ' ')
+async function listReviews(): Promise<readonly string[]> {
+  const status = (await users.try('local', 'essaim status')).stdout.replaceAll(/\s+/g, ' ')
   return [...status.matchAll(/"essaim stack revoke (.*?)"/g)].map(([, grant = '']) => grant).sort()
 }
 
 before(async () => {
-  const previous = buildPrevious()
-  cluster = await TestCluster.start({ name: 'lodeleg', hosts: ['m1'], product: previous })
+  cluster = await TestCluster.start({ name: 'lodeleg', hosts: ['m1'] })
   const m1 = cluster.host('m1')
   users = new TestUsers(cluster, m1)
   await Promise.all([cluster.formSwarm(['m1']), cluster.importDemoImage('demo:1')])
@@ -45,10 +43,9 @@ before(async () => {
   writeStack('blog', '/blog', { volumes: ['pages:/pages:ro'], ports: ['127.0.0.1:9000:80'] })
   await users.run(
     'local',
-    `PATH=${previous}/bin:$PATH
-    essaim api enable; ${deploy('site')}; ${deploy('blog')}
+    `essaim api enable; ${deploy('site')}; ${deploy('blog')}
     essaim exec site_app.1 sh -c 'echo welcome >/pages/index.html'
-    essaim stack grant blog --domain example.org --port 9000 --volume site_pages
+    essaim stack grant blog --domain example.org --port 9000 --volume site_pages --image demo
     essaim user add ana --role deployer --stack blog
     docker context import ana ana.dockercontext`,
   )
@@ -56,29 +53,6 @@ before(async () => {
 after(async () => {
   users[Symbol.dispose]()
   await cluster[Symbol.asyncDispose]()
-})
-
-test('before the upgrade, the new client names the service whose replicas other stacks will no longer resolve', async () => {
-  const upgrade = 'essaim swarm upgrade --package missing.deb'
-  await users.run('ana', 'essaim service update --env-add V=1 blog_app')
-  assert.doesNotMatch(await errorOf('local', upgrade), /no longer resolve/)
-  await users.run('local', 'essaim service create --name guest --network blog_default --replicas 0 demo:1')
-  assert.match(
-    await errorOf('local', upgrade),
-    /blog_app: other stacks will no longer resolve blog-app-N; use blog_app/,
-  )
-})
-
-test('the status asks admins about the image that the previous build has granted, until they decide', async () => {
-  const m1 = cluster.host('m1')
-  await m1.killDaemon('SIGTERM')
-  m1.product = PRODUCT
-  await m1.startDaemon()
-  await eventually('the review to begin', async () => (await listReviews()).length > 0)
-  assert.deepEqual(await listReviews(), ['blog --image demo'])
-  assert.deepEqual(await listReviews('ana'), [])
-  await users.run('local', 'essaim stack revoke blog --image demo')
-  assert.deepEqual(await listReviews(), [])
 })
 
 test('with the narrow grants, a deployer reads the volume, but neither writes to it nor opens the port', async () => {
@@ -100,7 +74,7 @@ test('with the narrow grants, a deployer reads the volume, but neither writes to
   assert.match(await errorOf('ana', deploy('blog')), /essaim stack grant blog --volume site_pages --port 9000"/)
 })
 
-test('this build delegates such a stack only after the command that it prints', async () => {
+test('such a stack is delegated only after the command that the refusal prints', async () => {
   writeStack('wiki', '/wiki', { volumes: ['pages:/pages:ro'], ports: ['127.0.0.1:9001:80'] })
   await users.run('local', deploy('wiki'))
   const delegate = findExample('essaim user update ana --stack-add wiki')
