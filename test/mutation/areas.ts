@@ -5,9 +5,43 @@ export interface Area {
   readonly sources: readonly string[]
   /** Patterns below test, without `.test.ts`. */
   readonly tests: readonly string[]
+  /** Each mutant removes a guard. These are few enough to try them all. Default: Stryker's mutants. */
+  readonly removesGuards?: true
 }
 
 export const AREAS: Readonly<Record<string, Area>> = {
+  // Whether a task with data may start, move, be discarded or be written to.
+  data: {
+    removesGuards: true,
+    sources: [
+      'manager/volumes/!(index|warnings|status|find|displaced|drivers|mount-drivers|origin).ts',
+      'manager/task-rules/{departure,movable,revival,shutdown,start-first,supervision}.ts',
+      'manager/orchestrator/slot/!(contract|invariants).ts',
+      'manager/orchestrator/{reaper,replicated,scale,slot-input,supervision-loop,task-factory}.ts',
+      'manager/scheduler/{loop,volumes}.ts',
+      'manager/control/volumes.ts',
+      'worker/volumes/{gate,index,jobs,move,plan}.ts',
+      'worker/tasks/start-gate.ts',
+      'data/databases/{guard,restored-files}.ts',
+      'shared/replication/{arbiter,lease,member,review,takeover}.ts',
+      'manager/replication/{groups,handlers}.ts',
+      'manager/stacks/releases/planning/{choose-points,data,data-rollback,points,upgrades}.ts',
+      'manager/stacks/releases/running/{copies,data-steps,point-steps,upgrades}.ts',
+      'manager/stacks/runs/earlier-data.ts',
+    ],
+    tests: [
+      'unit/manager/{volumes,replication,backup,estimates,placement}/!(planted-bugs)',
+      'unit/manager/{control,orchestrator,scheduler}/!(large-services|linearizable|packing|slot-states)',
+      'unit/manager/{forecast,node-shutdown,preview-expiry,upgrade-and-reboot}',
+      'unit/manager/{allocator/replica-identity,automation/sleep-groups,dispatcher/hub}',
+      'unit/manager/stacks/{start-guards,stop-limits,stops}',
+      'unit/manager/stacks/releases/!(variables*|env-files)',
+      'unit/worker/{ended-tasks,faults,runner,stopped-tasks,volume-*}',
+      'unit/data/{databases,history,replication}/!(planted-bugs)',
+      'unit/shared/access/volume-canaries',
+      'scenarios/orchestrator/*',
+    ],
+  },
   deletion: {
     sources: [
       'shared/disk/{plan,retention}.ts',

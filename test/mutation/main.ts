@@ -5,6 +5,7 @@ import { join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { ROOT } from '../runner/contract.ts'
 import { AREAS, type Area } from './areas.ts'
+import { instrumentGuards } from './guards.ts'
 import { instrument, type Mutant } from './mutants.ts'
 import { MutantTrials, type Verdict } from './trial.ts'
 
@@ -65,7 +66,8 @@ async function sample(name: string, area: Area): Promise<readonly Verdict[]> {
   const { testHashes, verdicts: earlier } = existsSync(file)
     ? (JSON.parse(readFileSync(file, 'utf8')) as Sample)
     : empty
-  const { sources, mutants } = await instrument(listFiles(area.sources.map((pattern) => `src/${pattern}`)))
+  const paths = listFiles(area.sources.map((pattern) => `src/${pattern}`))
+  const { sources, mutants } = area.removesGuards ? instrumentGuards(paths) : await instrument(paths)
   // Only a test file that has changed can kill a survivor.
   const changed = tests.filter((path) => !testHashes.includes(hashFile(path)))
   const trials = new MutantTrials(sources, mutants, values.survivors ? changed : tests)

@@ -41,13 +41,18 @@ export interface Mutant {
   readonly description: string
 }
 
+export interface Instrumented {
+  /** The text with a switch for each mutant, by the path of each file. */
+  readonly sources: Readonly<Record<string, string>>
+  readonly mutants: readonly Mutant[]
+}
+
 const STRYKER = join(ROOT, 'out/mutation/node_modules/@stryker-mutator/instrumenter/dist/src/index.js')
 const SILENT = { debug: () => undefined, info: () => undefined, warn: console.warn, isDebugEnabled: () => false }
 /** Most strings are messages. The conditions that compare the others have their own mutants. */
 const OPTIONS = { plugins: null, ignorers: [], excludedMutations: ['StringLiteral'] }
 
-/** Returns the mutants of the files, and the text of each file with a switch for each mutant. */
-export async function instrument(paths: readonly string[]) {
+export async function instrument(paths: readonly string[]): Promise<Instrumented> {
   const { Instrumenter } = (await import(STRYKER)) as StrykerModule
   const originals = paths.map((name) => ({ name, content: readFileSync(name, 'utf8'), mutate: true }))
   const { files, mutants } = await new Instrumenter(SILENT).instrument(originals, OPTIONS)
@@ -58,7 +63,7 @@ export async function instrument(paths: readonly string[]) {
   }
 }
 
-function toMutant({ id, fileName, location, replacement }: StrykerMutant, lines: readonly string[]): Mutant {
+export function toMutant({ id, fileName, location, replacement }: StrykerMutant, lines: readonly string[]): Mutant {
   const { start, end } = location
   const file = relative(ROOT, fileName)
   const line = lines[start.line]!

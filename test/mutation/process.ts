@@ -4,7 +4,7 @@ import { registerHooks } from 'node:module'
 import { afterEach, beforeEach, describe, test, type TestContext } from 'node:test'
 import { fileURLToPath, pathToFileURL } from 'node:url'
 import fc from 'fast-check'
-import { EVENT_DESCRIPTOR, type Hits, type TestEvent, type TestJob } from './contract.ts'
+import { EVENT_DESCRIPTOR, type TestEvent, type TestJob } from './contract.ts'
 import { selection } from './selection.ts'
 
 /** Node's types lack these fields. */
@@ -19,9 +19,22 @@ const stryker = {
   hitLimit: job.mutant?.hitLimit,
   hitCount: 0,
   currentTestId: '',
-  mutantCoverage: { static: {}, perTest: {} as Record<string, Hits> },
+  mutantCoverage: { static: {} as Record<string, number>, perTest: {} as Record<string, Record<string, number>> },
 }
-Object.assign(globalThis, { __stryker__: stryker })
+
+/** The switch of guards.ts. It counts a hit only if the removal of the guard changes the condition. */
+function guard(id: string, without: boolean, value: unknown): unknown {
+  if (Boolean(value) === without) return value
+  const { currentTestId, mutantCoverage } = stryker
+  const hits = currentTestId === '' ? mutantCoverage.static : (mutantCoverage.perTest[currentTestId] ??= {})
+  hits[id] = (hits[id] ?? 0) + 1
+  if (id !== job.mutant?.id) return value
+  stryker.hitCount += 1
+  if (stryker.hitCount > job.mutant.hitLimit) throw new Error('the mutant has reached its limit of hits')
+  return without
+}
+
+Object.assign(globalThis, { __stryker__: stryker, __guard__: guard })
 
 // Each run must get the same inputs, and nobody reads a shrunk one.
 fc.configureGlobal({ seed: 1, endOnFailure: true })
