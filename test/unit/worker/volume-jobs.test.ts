@@ -9,14 +9,18 @@ import { VolumeJobs } from '../../../src/worker/volumes/jobs.ts'
 import { SimVolumeDisk } from '../../sim/volume-disk.ts'
 import { createBasics } from '../../kit/basics.ts'
 
-test('a node that restarts with an old assignment reports its sealed volume, and transfers nothing into it', async () => {
+const toMove = (phase: OperationPhase, id = 'move', name = 'data'): Volume =>
+  Volume.fromPartial({ id: name, name, operation: { id, nodeId: 'target', phase } })
+
+/** Returns the target of moves. Each `runAfterRestart` starts with nothing but the disk, and returns the reports. */
+function createTarget() {
   const disk = new SimVolumeDisk(seededRandom(1)).open(async (action) => action())
   const transfers: string[] = []
   const operator = {
     prepare: async () => void transfers.push('prepare'),
     finish: async () => void transfers.push('finish'),
   }
-  const runAfterRestart = async (phase: OperationPhase) => {
+  const runAfterRestart = async (volume: Volume) => {
     const ended = Promise.withResolvers<undefined>()
     const jobs = new VolumeJobs({
       disk,
@@ -27,16 +31,31 @@ test('a node that restarts with an old assignment reports its sealed volume, and
       faults: createBasics().faults,
       changed: () => ended.resolve(undefined),
     })
-    const volumes = [Volume.fromPartial({ id: 'v', name: 'data', operation: { id: 'move', nodeId: 'target', phase } })]
-    jobs.follow(volumes)
+    jobs.follow([volume])
     await ended.promise
-    return jobs.reports(volumes).map(({ done, dataId }) => ({ done, dataId }))
+    return jobs.reports([volume]).map(({ done, dataId }) => ({ done, dataId }))
   }
+  return { disk, transfers, runAfterRestart }
+}
 
+test('a node that restarts with an old assignment reports its sealed volume, and transfers nothing into it', async () => {
+  const { disk, transfers, runAfterRestart } = createTarget()
   const phases = [OperationPhase.PREPARING, OperationPhase.FINISHING]
-  for (const phase of phases) await runAfterRestart(phase)
+  for (const phase of phases) await runAfterRestart(toMove(phase))
   // The leader may have committed the move by now, so this can be the only current copy.
   const sealed = disk.staged().find((each) => each.sealed) ?? assert.fail()
-  for (const phase of phases) assert.deepEqual(await runAfterRestart(phase), [{ done: true, dataId: sealed.dataId }])
+  for (const phase of phases)
+    assert.deepEqual(await runAfterRestart(toMove(phase)), [{ done: true, dataId: sealed.dataId }])
   assert.deepEqual(transfers, ['prepare', 'finish'])
 })
+
+for (const [what, other] of [
+  ['an earlier operation', toMove(OperationPhase.PREPARING, 'earlier')],
+  ['another volume of the operation', toMove(OperationPhase.PREPARING, 'move', 'log')],
+] as const)
+  test(`a node that has lost a copy fails, and finishes neither an empty one nor that of ${what}`, async () => {
+    const { transfers, runAfterRestart } = createTarget()
+    await runAfterRestart(other)
+    assert.deepEqual(await runAfterRestart(toMove(OperationPhase.FINISHING)), [{ done: false, dataId: '' }])
+    assert.deepEqual(transfers, ['prepare'])
+  })

@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Replication } from '../../../../proto/gen/objects.ts'
 import { ReplicaReport, OwnerReport } from '../../../../proto/gen/replication.ts'
+import type { RequestedLeases } from '../../../../src/shared/replication/arbiter.ts'
 import { nameNode } from '../../../../src/shared/replication/group.ts'
 import {
   Arbiter,
@@ -27,6 +28,7 @@ class Scene {
   unsuitedId = ''
   excludedIds: readonly string[] = []
   enforcesLeases = true
+  hasFailedDisk = false
 
   constructor(options: Record<string, string> = {}) {
     this.#options = options
@@ -63,17 +65,18 @@ class Scene {
     return review
   }
 
+  #hearOwner(lagsMs: Record<string, number>, nodeId: string): RequestedLeases {
+    const enforcedVersion = this.enforcesLeases ? this.record!.version : 0
+    const owned = [
+      OwnerReport.fromPartial({ volumeId: 'v', enforcedVersion, lagsMs, hasFailedDisk: this.hasFailedDisk }),
+    ]
+    return this.#arbiter.hear(nodeId, { owned, copies: [], restarting: false, held: [] }, () => this.record, this.nowMs)
+  }
+
   /** Returns the lease that the node gets. It renews twice, so that new standbys are acknowledged. */
   renew(lagsMs: Record<string, number>, nodeId = 'a'): number {
     const once = (): number => {
-      const enforcedVersion = this.enforcesLeases ? this.record!.version : 0
-      const owned = [OwnerReport.fromPartial({ volumeId: 'v', enforcedVersion, lagsMs })]
-      const requestedLeases = this.#arbiter.hear(
-        nodeId,
-        { owned, copies: [], restarting: false, held: [] },
-        () => this.record,
-        this.nowMs,
-      )
+      const requestedLeases = this.#hearOwner(lagsMs, nodeId)
       this.review()
       return this.#arbiter.grant(requestedLeases, 'v', this.record!)
     }
@@ -81,9 +84,14 @@ class Scene {
     return once()
   }
 
-  /** Lets the owner be silent for 30 s, and the replicas report before and after the revocation. */
-  loseOwner(reports: Record<string, Partial<ReplicaReport>>): Review['start'] {
-    this.nowMs += 30_000
+  /** Returns the lease that the owner gets, if the store has this record when the leader responds. */
+  askForLease(lagsMs: Record<string, number>, committed: Replication): number {
+    return this.#arbiter.grant(this.#hearOwner(lagsMs, 'a'), 'v', committed)
+  }
+
+  /** Lets the owner be silent, and the replicas report before and after the revocation. */
+  loseOwner(reports: Record<string, Partial<ReplicaReport>>, silentForMs = 30_000): Review['start'] {
+    this.nowMs += silentForMs
     this.set('a', { downForMs: 27_000 })
     const report = (): Review => {
       const { version, revoked: frozen } = this.record!
@@ -221,6 +229,58 @@ test('a node that has just failed to take over does not block the other replicas
   const scene = protect({ copies: '3' })
   scene.failedId = 'c'
   assert.equal(scene.loseOwner({ b: {}, c: { snapshots: ['0-2-bbbbbbbb'] } })?.nodeId, 'b')
+})
+
+for (const [which, report] of [
+  ['is stale by its own account', { stale: true }],
+  ['has only data of another epoch', { snapshots: ['7-1-aaaaaaaa'] }],
+  ['has no complete snapshot', { snapshots: [] }],
+  ['may still have promised the owner to wait', { frozen: false }],
+  ['was frozen by an earlier revocation', { version: 1 }],
+] as const)
+  test(`a replica that ${which} does not take over`, () => {
+    assert.equal(protect().loseOwner({ b: report }), undefined)
+  })
+
+test('a standby does not take over on a node that is down, or that no longer suits its service', () => {
+  const [down, unsuited] = [protect(), protect()]
+  down.set('b', { downForMs: 1_000 })
+  unsuited.unsuitedId = 'b'
+  assert.deepEqual([down.loseOwner({ b: {} }), unsuited.loseOwner({ b: {} })], [undefined, undefined])
+})
+
+test('no replica takes over if an obstacle has appeared since the owner was last heard', () => {
+  const scene = protect()
+  scene.obstacle = 'a container outside services uses it'
+  assert.equal(scene.loseOwner({ b: {} }), undefined)
+})
+
+test('not even a forced takeover starts before the lease of the owner has ended', () => {
+  const scene = protect()
+  scene.record = { ...scene.record!, forcedNodeId: 'b', revoked: true }
+  assert.equal(scene.loseOwner({ b: {} }, 1_000), undefined)
+  assert.equal(scene.loseOwner({ b: {} })?.nodeId, 'b')
+})
+
+test('the takeover from an owner whose disk has failed waits for the end of its lease, which is not renewed', () => {
+  const scene = protect()
+  scene.hasFailedDisk = true
+  const startAfter = (waitMs: number): Review['start'] => {
+    scene.nowMs += waitMs
+    scene.renew({ b: 0 })
+    return scene.loseOwner({ b: {} }, 0)
+  }
+  assert.deepEqual([0, 10_000, 10_000].map(startAfter), [undefined, undefined, undefined])
+  assert.equal(startAfter(10_000)?.nodeId, 'b')
+})
+
+test('an owner gets a lease only if the committed record still allows it', () => {
+  const scene = protect()
+  const record = scene.record!
+  assert.equal(scene.askForLease({ b: 0 }, record), 24_000)
+  assert.equal(scene.askForLease({ b: 301_000 }, record), 0)
+  for (const change of [{ revoked: true }, { epoch: 1 }, { recoveredAtMs: 1 }, { longestLeaseMs: 1_000 }])
+    assert.equal(scene.askForLease({ b: 0 }, { ...record, ...change }), 0, JSON.stringify(change))
 })
 
 test('a replica on a paused node does not take over, because the task could not start there', () => {

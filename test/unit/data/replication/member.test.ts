@@ -57,3 +57,101 @@ test('an owner reports its replicas as current while it shuts down, and not afte
   restarted.markSent('b', SNAPSHOT, 0)
   assert.deepEqual(restarted.reportAsOwner(100).lagsMs, {})
 })
+
+const REVOKED = { ...RECORD, version: 6, revoked: true }
+
+/** Returns the replica b, which has written its state. */
+function createSavedReplica(record = RECORD): VolumeMember {
+  const replica = createMember('b')
+  replica.renewed(record, 0, 0)
+  replica.markSaved(replica.stored)
+  return replica
+}
+
+/** Returns the promise that the replica gives after it has written its state again. */
+function askForPromise(replica: VolumeMember, senderId: string, snapshots: readonly string[], nowMs = 0): number {
+  const reply = replica.promise(senderId, createMember('a').askPromise('b', false), snapshots, nowMs)
+  replica.markSaved(replica.stored)
+  return reply().promiseMs
+}
+
+test('a replica gives a promise only to its owner, and only if it has data', () => {
+  assert.equal(askForPromise(createSavedReplica(), 'c', [SNAPSHOT]), 0)
+  assert.equal(askForPromise(createSavedReplica(), 'a', []), 0)
+})
+
+test('a revoked replica promises nothing more, and takes no data once its last promise has ended', () => {
+  const replica = createSavedReplica()
+  askForPromise(replica, 'a', [SNAPSHOT])
+  replica.renewed(REVOKED, 0, 0)
+  assert.equal(askForPromise(replica, 'a', [SNAPSHOT], 1_000), 0)
+  const listStates = (nowMs: number) => [
+    replica.accepts('a', 1, nowMs),
+    replica.reportAsReplica([SNAPSHOT], nowMs).frozen,
+  ]
+  assert.deepEqual(listStates(1_000), [true, false])
+  assert.deepEqual(listStates(100_000), [false, true])
+})
+
+test('a replica does not report that it is frozen before its disk has the revocation', () => {
+  const replica = createSavedReplica()
+  replica.renewed(REVOKED, 0, 0)
+  assert.equal(replica.reportAsReplica([SNAPSHOT], 100_000).frozen, false)
+})
+
+const ENDS_OF_SERVICE: Readonly<Record<string, (owner: VolumeMember) => void>> = {
+  'its record is revoked': (owner) => owner.renewed(REVOKED, 0, 0),
+  'it has closed the volume for a shutdown': (owner) => owner.close(),
+  'another node owns the volume': (owner) => owner.renewed({ ...RECORD, version: 6, ownerId: 'b', copies: [] }, 0, 0),
+  'the volume is in its next epoch': (owner) => owner.renewed({ ...RECORD, version: 6, epoch: 2 }, 0, 0),
+}
+
+for (const [event, happen] of Object.entries(ENDS_OF_SERVICE))
+  test(`the lease of an owner no longer counts when ${event}`, () => {
+    const owner = createMember('a')
+    owner.renewed(RECORD, 24_000, 0)
+    assert.equal(owner.deadlineMs(), 24_000)
+    happen(owner)
+    assert.equal(owner.deadlineMs(), -Infinity)
+  })
+
+test('an owner takes neither a lease of an earlier epoch, nor a promise for an earlier version', () => {
+  const owner = createMember('a')
+  const request = owner.askPromise('b', false)
+  owner.renewed({ ...RECORD, version: 6, epoch: 2 }, 0, 0)
+  owner.renewed(RECORD, 24_000, 0)
+  owner.promised('b', request, { promiseMs: 24_000, run: 'b', nowMs: 0 }, 0, 0)
+  assert.equal(owner.deadlineMs(), -Infinity)
+})
+
+test('an owner says that a replica has everything only for the last snapshot, once its disk has the shutdown', () => {
+  const owner = createMember('a')
+  const isClosed = (finalSnapshot: string): boolean => owner.askPromise('b', false, finalSnapshot).isClosed
+  owner.markSent('b', SNAPSHOT, 0)
+  owner.close()
+  assert.equal(isClosed(SNAPSHOT), false)
+  owner.markSaved(owner.stored)
+  assert.deepEqual([SNAPSHOT, '1-2-bbbbbbbb'].map(isClosed), [true, false])
+})
+
+test('a replica with an older snapshot keeps its lag while the volume is unchanged', () => {
+  const owner = createMember('a')
+  owner.markSent('b', SNAPSHOT, 0)
+  owner.markUnchanged('1-2-bbbbbbbb', 900)
+  assert.deepEqual(owner.reportAsOwner(1_000).lagsMs, { b: 1_000 })
+  owner.markUnchanged(SNAPSHOT, 900)
+  assert.deepEqual(owner.reportAsOwner(1_000).lagsMs, { b: 100 })
+})
+
+test('a replica counts as fresh and complete only for a snapshot that it has, and a time of its own clock', () => {
+  const report = (snapshot: string, run: string, isClosed: boolean) => {
+    const replica = createSavedReplica()
+    const request = { ...createMember('a').askPromise('b', false), snapshot, equal: { run, atMs: 0 }, isClosed }
+    replica.promise('a', request, [SNAPSHOT], 0)
+    const { stale, closedVersion } = replica.reportAsReplica([SNAPSHOT], 0)
+    return { stale, closedVersion }
+  }
+  assert.deepEqual(report(SNAPSHOT, 'b', true), { stale: false, closedVersion: 5 })
+  assert.deepEqual(report('1-2-bbbbbbbb', 'b', true), { stale: true, closedVersion: 0 })
+  assert.deepEqual(report(SNAPSHOT, 'before its reboot', false), { stale: true, closedVersion: 0 })
+})

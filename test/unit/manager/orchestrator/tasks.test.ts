@@ -220,6 +220,11 @@ test('history: the last task of a slot is kept, because it marks the slot as don
   assert.equal(say(decideHistory([completed, ended('b', 90)], 0, readyNode)), 'remove b')
 })
 
+test('history: a task whose container can be started again stays', () => {
+  const revivable = task('a', FAILED, { ...ended('a', 40), isRevivable: true })
+  assert.equal(say(decideHistory([revivable, ended('b', 30)], 0, readyNode)), '')
+})
+
 test('history: an orphan of a node that is still silent stays', () => {
   const slot = [
     task('live', RUNNING, { meta: { createdAtMs: NOW_MS } }),

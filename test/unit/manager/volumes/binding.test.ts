@@ -1,7 +1,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { NodeState, OperationPhase, TaskState } from '../../../../proto/gen/objects.ts'
+import { NodeState, OperationPhase, TaskState, type Volume } from '../../../../proto/gen/objects.ts'
 import { bindingOf, claimVolumes, toVolumeReference } from '../../../../src/manager/volumes/index.ts'
+import { listDirectories } from '../../../../src/manager/volumes/directories.ts'
+import { withOwner } from '../../../../src/manager/volumes/mounts.ts'
+import { ManualClock } from '../../../kit/manual-clock.ts'
 import { node, service, storeWith, task, volume, type World } from './world.ts'
 import { volumeWarnings } from '../../../../src/manager/volumes/warnings.ts'
 
@@ -27,6 +30,68 @@ const CASES: Readonly<Record<string, readonly [World, string | RegExp]>> = {
       volumes: [volume('data@a', { db: [1] }, { operation: { id: 'o', nodeId: 'a', phase: OperationPhase.STOPPING } })],
     },
     /is being replaced/,
+  ],
+  'a slot waits while the disk of its node has older data': [
+    { volumes: [volume('data@a', { db: [1] }, { missing: true, setBack: true })] },
+    /has older data/,
+  ],
+  'a slot is prepared on the node that takes its volume over from a removed one': [
+    { volumes: [volume('data@gone', { db: [1] }, { operation: { id: 'o', nodeId: 'b', fenced: true } })] },
+    'b',
+  ],
+  'a new slot waits for missing data that a removed service has left': [
+    { volumes: [volume('data@a', { old: [1] }, { missing: true })] },
+    /is missing on node a/,
+  ],
+  'a new slot prefers the data of its service to that of another': [
+    { volumes: [volume('data@a', { web: [1] }), volume('data@b', { db: [3] })] },
+    'b',
+  ],
+  'a new slot finds the volume that is named after it on a node where another slot runs': [
+    {
+      services: [service('db', { sources: ['data-{{.Task.Slot}}'], replicas: 2 })],
+      tasks: [task(db, 2, { nodeId: 'b' })],
+      volumes: [volume('data-1@b')],
+    },
+    'b',
+  ],
+  'a slot waits for the restore of its missing data': [
+    { volumes: [volume('data@a', { db: [1] }, { missing: true, operation: { id: 'o', nodeId: 'a' } })] },
+    /is being replaced/,
+  ],
+  'a slot does not start on a volume that is being removed': [
+    { volumes: [volume('data@a', { db: [1] }, { removing: true })] },
+    /is being removed/,
+  ],
+  'a new slot does not take a volume that is being removed': [
+    { volumes: [volume('data@a', {}, { removing: true })] },
+    '',
+  ],
+  'a new slot does not take the volume of a higher slot whose task still exists': [
+    { tasks: [task(db, 2)], volumes: [volume('data@c', { db: [2] })] },
+    '',
+  ],
+  'a new slot passes over the volume of a slot that is about to return, and takes an unused one': [
+    { services: [service('db', { replicas: 2 })], volumes: [volume('data@a', { db: [2] }), volume('data@b')] },
+    'b',
+  ],
+  'a new slot does not take the unclaimed volume on which another slot runs': [
+    { tasks: [task(db, 2, { nodeId: 'a' })], volumes: [volume('data@a'), volume('data@b')] },
+    'b',
+  ],
+  'a slot that was scaled away and returns takes the data of its service, not that on its last node': [
+    {
+      tasks: [task(db, 1, { nodeId: 'a', desiredState: TaskState.REMOVE })],
+      volumes: [volume('data@a'), volume('data@b', { db: [3] })],
+    },
+    'b',
+  ],
+  'a renamed service does not guess which of two old volumes is its own': [
+    {
+      services: [service('shop_pg', { constraints: ['node.id==c'], labels: RENAMED.spec!.annotations!.labels })],
+      volumes: [volume('data@a', { shop_db: [1] }), volume('data@b', { shop_db: [2] })],
+    },
+    '',
   ],
   'a slot waits for missing data, although another node has a volume of that name': [
     { volumes: [volume('data@a', { db: [1] }, { missing: true }), volume('data@b')] },
@@ -204,4 +269,61 @@ test('a slot whose data is on a drained node is first told to activate that node
   }
   assert.match(await explain(true), /essaim node update --availability active a; .*move=empty/)
   assert.doesNotMatch(await explain(false), /activate/)
+})
+
+test('a renamed database waits until the old service is removed, instead of starting empty', async () => {
+  const old = service('shop_db')
+  const tasks = [task(old, 1, { nodeId: 'a', status: { container: { database: 'postgres' } } })]
+  const clock = new ManualClock()
+  const store = await storeWith({ clock, services: [old], tasks, volumes: [volume('data@a', { shop_db: [1] })] })
+  await clock.advance(60_000)
+  await store.update((view) => view.create('service', RENAMED))
+  assert.match(store.view((view) => bindingOf(view, task(RENAMED, 1))).waitsFor ?? '', /essaim service rm shop_db/)
+})
+
+test('the permission to start empty ends when the slot is assigned to its data again', async () => {
+  const labelled = service('db', { labels: { 'essaim.volume.move': 'empty' } })
+  const permitted = volume('data@a', {}, { claims: [{ serviceName: 'db', slots: [1], mayLeave: true }] })
+  const store = await storeWith({ services: [labelled], volumes: [permitted] })
+  const findNode = (): string => store.view((view) => bindingOf(view, task(labelled, 1)).nodeId)
+  assert.equal(findNode(), '')
+  await store.update((view) => claimVolumes(view, task(labelled, 1), node('a'), () => 'new'))
+  assert.equal(findNode(), 'a')
+})
+
+test('a slot keeps a volume that is named after its node when that node gets another hostname', async () => {
+  const named = service('db', { sources: ['v-{{.Node.Hostname}}'] })
+  const renamed = withOwner(volume('v-a@a', { db: [1] }), { nodeId: 'a', hostname: 'new' })
+  const store = await storeWith({ services: [named], volumes: [renamed] })
+  assert.equal(
+    store.view((view) => bindingOf(view, task(named, 1)).nodeId),
+    'a',
+  )
+})
+
+test('a one-off command runs on the data of its service, even if that service may leave it', async () => {
+  const cache = service('db', { labels: { 'essaim.volume.move': 'cache' } })
+  const store = await storeWith({ services: [cache], volumes: [volume('data@b', { db: [1] })] })
+  assert.equal(
+    store.view((view) => bindingOf(view, task(cache, 1, { serviceId: '', oneOff: {} })).nodeId),
+    'b',
+  )
+})
+
+test('the task of a global service waits for the missing data of its own node', async () => {
+  const volumes = [volume('data@a', { db: [0] }, { missing: true }), volume('data@b', { db: [0] })]
+  const store = await storeWith({ services: [db], volumes })
+  const waitsOn = (nodeId: string) =>
+    store.view((view) => bindingOf(view, task(db, 0, { nodeId })).waitsFor !== undefined)
+  assert.deepEqual(['a', 'b'].map(waitsOn), [true, false])
+})
+
+test('a service that joins volumes takes the one in use, and none if two of that name are in use', async () => {
+  const joining = { ...service('web'), joinsVolumes: true }
+  const listJoined = async (...volumes: readonly Volume[]) =>
+    (await storeWith({ volumes })).view((view) => listDirectories(view, joining).map(({ id }) => id))
+  const used = volume('data@b', { db: [1] })
+  assert.deepEqual(await listJoined(volume('data@a'), used), [used.id])
+  assert.deepEqual(await listJoined(volume('data@a', { old: [1] }, { removing: true }), used), [used.id])
+  assert.deepEqual(await listJoined(volume('data@a', { old: [1] }), used), [])
 })

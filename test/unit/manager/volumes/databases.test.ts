@@ -7,6 +7,7 @@ import {
   listSharingServers,
   withNeededSharing,
 } from '../../../../src/manager/volumes/databases.ts'
+import { listDirectoryNames } from '../../../../src/manager/volumes/directories.ts'
 import { bindingOf } from '../../../../src/manager/volumes/index.ts'
 import { checkMountDrivers } from '../../../../src/manager/volumes/mount-drivers.ts'
 import { formatLags } from '../../../../src/manager/volumes/status.ts'
@@ -86,6 +87,27 @@ for (const [sentence, [pending, world, expected]] of Object.entries(REMOTE_CASES
       expected,
     )
   })
+
+test('a second server waits on the volume of a plugin too, which every node may reach', async () => {
+  const onPlugin = server('db', { driverName: 'ceph' })
+  const store = await storeWith({ services: [onPlugin], tasks: [task(onPlugin, 1, { nodeId: 'a' })] })
+  assert.match(store.view((view) => bindingOf(view, waiting(onPlugin))).waitsFor ?? '', /^database in use by db\.1/)
+})
+
+test('a replica of a database that already has data is not held back as a second one', async () => {
+  const db = server('db', {}, { replicas: 2 })
+  const store = await storeWith({
+    services: [db],
+    volumes: [volume('data@a', { db: [1] }), volume('data@b', { db: [2] })],
+  })
+  const { nodeId, waitsFor } = store.view((view) => bindingOf(view, waiting(db)))
+  assert.deepEqual([nodeId, waitsFor], ['b', undefined])
+})
+
+test('replicas of a database never join one directory, as those of other programs do', () => {
+  const listJoined = (image: string) => listDirectoryNames(server('db', {}, { replicas: 2, image }))
+  assert.deepEqual(['postgres', 'nginx'].map(listJoined), [[], ['data']])
+})
 
 test('servers that share a volume at the upgrade keep the permission until one replica is left, and are reported', async () => {
   const two = server('two', {}, { replicas: 2 })

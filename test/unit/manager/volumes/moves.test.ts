@@ -1,6 +1,16 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { NodeState, OperationPhase, TaskState, type Task, type VolumeOperation } from '../../../../proto/gen/objects.ts'
+import {
+  NodeState,
+  NodeStatus,
+  OperationPhase,
+  Release,
+  ReleaseState,
+  TaskState,
+  type DeepPartial,
+  type Task,
+  type VolumeOperation,
+} from '../../../../proto/gen/objects.ts'
 import { systemRandom } from '../../../../src/shared/base/ids.ts'
 import { silentLogger } from '../../../../src/shared/base/logger.ts'
 import { cancelMove } from '../../../../src/manager/control/volumes.ts'
@@ -72,6 +82,17 @@ const PLANS: Readonly<Record<string, readonly [World, RegExp]>> = {
     { nodes: [node('b', { drained: true }), node('c', { description: { diskNearlyFull: true } })] },
     /b: it is not available for new tasks; c: its disk is nearly full/,
   ],
+  'a volume does not move to a node whose disk hangs': [
+    {
+      nodes: [
+        {
+          ...node('b'),
+          status: NodeStatus.create({ state: NodeState.READY, conditions: { items: [{ kind: 'disk-hung' }] } }),
+        },
+      ],
+    },
+    /^c$/,
+  ],
   'a volume does not move to a node that its service excludes': [
     { services: [service('db', { constraints: ['node.id!=b'] })] },
     /^c$/,
@@ -140,7 +161,7 @@ const MOVE = {
   kind: { $case: 'move', value: { automatic: false, privileged: false } },
 } as const
 
-const PHASES: Readonly<Record<string, readonly [Partial<VolumeOperation>, World, RegExp]>> = {
+const PHASES: Readonly<Record<string, readonly [DeepPartial<VolumeOperation>, World, RegExp]>> = {
   'a copied volume waits until the new task is prepared': [
     {},
     { tasks: [running, onTarget(TaskState.PREPARING)] },
@@ -160,6 +181,27 @@ const PHASES: Readonly<Record<string, readonly [Partial<VolumeOperation>, World,
     {},
     { tasks: [running, task(db, 1, { volumeNodeId: 'b', status: { state: TaskState.PENDING, error: 'no memory' } })] },
     /cannot start on node b: no memory/,
+  ],
+  'a task that was prepared on the target, but has ended, does not let the running task stop': [
+    {},
+    { tasks: [running, onTarget(TaskState.FAILED)] },
+    /wait/,
+  ],
+  'a move ends if its target is drained': [{}, { nodes: [node('b', { drained: true })] }, /no longer active/],
+  'a move ends if the tasks now use a volume that would stay behind': [
+    {},
+    { services: [service('db', { sources: ['data', 'log'] })], volumes: [volume('log@a', { db: [1] })] },
+    /now also use volume log/,
+  ],
+  'a move ends if its owner fails before it has locked the data': [
+    { phase: OperationPhase.STOPPING, done: false },
+    { nodes: [node('a', DOWN)] },
+    /node a is down/,
+  ],
+  'an upgrade of a database is not committed after its release has ended': [
+    { phase: OperationPhase.FINISHING, kind: { $case: 'upgrade', value: { releaseId: 'gone' } } },
+    {},
+    /its release has ended/,
   ],
   'the move for a drain ends when the node is active again': [
     { kind: { $case: 'move', value: { automatic: true, privileged: false } } },
@@ -187,11 +229,33 @@ const PHASES: Readonly<Record<string, readonly [Partial<VolumeOperation>, World,
 for (const [sentence, [fields, world, expected]] of Object.entries(PHASES))
   test(sentence, async () => {
     const moving = volume('data@a', { db: [1] }, { operation: { ...MOVE, ...fields } })
-    const store = await storeWith({ services: [db], volumes: [moving], ...world })
+    const store = await storeWith({ services: [db], ...world, volumes: [moving, ...(world.volumes ?? [])] })
     assert.match(
       JSON.stringify(store.view((view) => decidePhase(view, moving.operation as VolumeOperation, [moving]))),
       expected,
     )
+  })
+
+for (const [event, fields, reason] of [
+  ['its data goes missing', { missing: true }, /is missing/],
+  ['a plain container begins to use it', { hasContainers: true }, /belongs to no service/],
+] as const)
+  test(`the move of a volume ends if ${event}`, async () => {
+    const moving = volume('data@a', { db: [1] }, { ...fields, operation: MOVE })
+    const store = await storeWith({ services: [db], volumes: [moving] })
+    assert.match(JSON.stringify(store.view((view) => decidePhase(view, moving.operation!, [moving]))), reason)
+  })
+
+for (const [what, phase, isNeedless] of [
+  ['upgraded files', OperationPhase.FINISHING, false],
+  ['files that need no upgrade', OperationPhase.PREPARING, true],
+] as const)
+  test(`${what} wait for their release, which changes the server together with them`, async () => {
+    const kind = { $case: 'upgrade', value: { releaseId: 'shop/1', isNeedless } } as const
+    const upgraded = volume('data@a', { db: [1] }, { operation: { id: 'o', nodeId: 'a', phase, done: true, kind } })
+    const store = await storeWith({ services: [db], volumes: [upgraded] })
+    await store.update((view) => view.create('release', Release.create({ id: 'shop/1', state: ReleaseState.RUNNING })))
+    assert.equal(store.view((view) => decidePhase(view, upgraded.operation!, [upgraded])).type, 'wait')
   })
 
 test('a restore of a lost volume and one in use waits until that one is locked', async () => {

@@ -2,7 +2,16 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
-import { DataPlace, Mount, MountType, type Service } from '../../../../proto/gen/objects.ts'
+import {
+  DataPlace,
+  Mount,
+  MountType,
+  Service_Data,
+  TaskState,
+  UpdateState,
+  UpdateStatus,
+  type Service,
+} from '../../../../proto/gen/objects.ts'
 import { removeService } from '../../../../src/manager/task-rules/service-versions.ts'
 import { withContainer } from '../../../../src/manager/stacks/releases/model/specs.ts'
 import { bindingOf, describeLostDatabase, findEarlierDatabase } from '../../../../src/manager/volumes/index.ts'
@@ -46,6 +55,83 @@ test('a slot must find its database until the volume is removed, but a new repli
   assert.deepEqual([1, 2].map(versionFor), ['15', undefined])
   await store.update((view) => view.remove('volume', 'data@a'))
   assert.equal(versionFor(1), undefined)
+})
+
+/** Returns the service with places that were recorded earlier. By default, they belong to slot 1 on node a. */
+function withPlaces(app: Service, ...places: readonly Partial<DataPlace>[]): Service {
+  return { ...app, data: Service_Data.create({ places: places.map((place) => ({ slot: 1, nodeId: 'a', ...place })) }) }
+}
+
+const listRecorded = ({ data }: Service): readonly string[] =>
+  data?.places.map(({ source, slot, nodeId, version }) => `${source} ${version} of ${slot}@${nodeId}`) ?? []
+
+test('the report of a slot replaces its own database, and keeps those of other slots', async () => {
+  const app = withPlaces(service('app'), DATABASE, { ...DATABASE, slot: 2, nodeId: 'b' })
+  const { stored } = await report(app, { ...DATABASE, version: '16' })
+  assert.deepEqual(listRecorded(stored), ['data 16 of 1@a', 'data 15 of 2@b'])
+})
+
+for (const [which, place, isKept] of [
+  ['a database', DATABASE, true],
+  ['a database that it may leave', { ...DATABASE, mayLeave: true }, false],
+  ['a directory that only looked like a database', { ...DATABASE, isDeclared: false }, false],
+] as const)
+  test(`a slot that runs a task without a server ${isKept ? 'remembers' : 'forgets'} ${which}`, async () => {
+    const { stored } = await report(withPlaces(service('app'), place), { source: 'unknown' })
+    assert.equal(listRecorded(stored).length, Number(isKept))
+  })
+
+test('each task of a global service must find the database of its own node', async () => {
+  const app = withPlaces(service('app'), { ...DATABASE, slot: 0 })
+  const store = await storeWith({ services: [app] })
+  const versionOn = (nodeId: string) =>
+    store.view((view) => findEarlierDatabase(view, task(app, 0, { nodeId }))?.version)
+  assert.deepEqual(['a', 'b'].map(versionOn), ['15', undefined])
+})
+
+test('a host directory of the slot does not hide its database', async () => {
+  const app = withPlaces(service('app'), { source: '/srv' }, DATABASE)
+  const store = await storeWith({ services: [app] })
+  assert.equal(store.view((view) => findEarlierDatabase(view, task(app, 1)))?.version, '15')
+})
+
+for (const [which, state, desiredState] of [
+  ['is being stopped', UpdateState.COMPLETED, TaskState.SHUTDOWN],
+  ['an update will replace', UpdateState.UPDATING, TaskState.RUNNING],
+  ['a paused update will replace', UpdateState.PAUSED, TaskState.RUNNING],
+] as const)
+  test(`the report of a task that ${which} does not take the permission to leave from its successor`, async () => {
+    const permitted = withPlaces(service('app'), { ...DATABASE, mayLeave: true })
+    const app = { ...permitted, specVersion: 2, updateStatus: UpdateStatus.create({ state }) }
+    const tasks = [task(app, 1, { nodeId: 'a', volumeIds: ['data@a'], specVersion: 1, desiredState })]
+    const { store } = await report(app, DATABASE, { tasks })
+    assert.equal(store.view((view) => findEarlierDatabase(view, task(app, 1)))?.mayLeave, true)
+  })
+
+test('the new task of an update uses up the permission to leave', async () => {
+  const permitted = withPlaces(service('app'), { ...DATABASE, mayLeave: true })
+  const app = { ...permitted, updateStatus: UpdateStatus.create({ state: UpdateState.UPDATING }) }
+  const { store } = await report(app, DATABASE)
+  assert.equal(store.view((view) => findEarlierDatabase(view, task(app, 1)))?.mayLeave, false)
+})
+
+test('a new service must find the database that a removed one has left, but not that of a service that exists', async () => {
+  const left = volume('data@a', { old: [1] }, { database: { ...DATABASE, slot: 1 } })
+  const inherit = async (services: readonly Service[]) =>
+    (await storeWith({ services, volumes: [left] })).view((view) => withInheritedPlaces(view, service('app')))
+  assert.equal((await inherit([])).data?.places[0]?.version, '15')
+  assert.equal((await inherit([service('old')])).data, undefined)
+})
+
+test('each replica of a database returns to the node of its own host directory', async () => {
+  const toPlaces = (slot: number, nodeId: string) =>
+    [DATABASE, {}].map((place) => ({ ...place, source: '/srv', slot, nodeId }))
+  const app = withPlaces(withMount('/srv', '/data', [], { replicas: 2 }), ...toPlaces(1, 'a'), ...toPlaces(2, 'b'))
+  const store = await storeWith({ services: [app] })
+  assert.deepEqual(
+    store.view((view) => [1, 2].map((slot) => bindingOf(view, task(app, slot)).nodeId)),
+    ['a', 'b'],
+  )
 })
 
 test('a task returns to the node of its host directory, unless that node is drained', async () => {
@@ -102,6 +188,19 @@ test('a global service leaves its host directory if it goes to another node, but
       findLeftDirectory(view, stored, withMount('/srv', '/data', [], { constraints }).spec!, () => false),
     )
   assert.deepEqual([['node.hostname==b'], []].map(findLeft), [{ nodeId: 'a', source: '/srv' }, undefined])
+})
+
+test('the removal of a mount from a file server is reported, because no node can tell that it is empty', async () => {
+  const mounts = [
+    Mount.create({ type: MountType.VOLUME, source: 'share', target: '/data', volume: { driverName: 'ceph' } }),
+  ]
+  const app = { ...service('app'), spec: withContainer(service('app').spec!, { mounts }) }
+  const store = await storeWith({ services: [app] })
+  const next = withContainer(app.spec, { mounts: [] })
+  assert.deepEqual(
+    store.view((view) => listLeftMounts(view, app, next, () => true)),
+    mounts,
+  )
 })
 
 test('a new mount within an old one is reported if it covers files', async () => {

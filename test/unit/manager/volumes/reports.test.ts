@@ -2,11 +2,18 @@ import assert from 'node:assert/strict'
 import { hash } from 'node:crypto'
 import { test } from 'node:test'
 import { NodeState, OperationPhase, type Volume } from '../../../../proto/gen/objects.ts'
-import { AbsentVolume, FoundVolume, OperationReport } from '../../../../proto/gen/volumes.ts'
+import { AbsentVolume, FoundVolume, OperationReport, VolumeReport } from '../../../../proto/gen/volumes.ts'
+import type { CallContext } from '../../../../src/manager/rpc/contract.ts'
 import type { WriteView } from '../../../../src/manager/store/index.ts'
 import { acceptOlderData } from '../../../../src/manager/volumes/operations.ts'
-import { writeAbsent, writeFound, writeProgress } from '../../../../src/manager/volumes/reports.ts'
+import {
+  createReportHandlers,
+  writeAbsent,
+  writeFound,
+  writeProgress,
+} from '../../../../src/manager/volumes/reports.ts'
 import { dataRefusal } from '../../../../src/manager/volumes/status.ts'
+import { systemRandom } from '../../../../src/shared/base/ids.ts'
 import { node, service, storeWith, task, volume, type World } from './world.ts'
 
 const db = service('db')
@@ -134,4 +141,114 @@ test('a volume that the scheduler has stored before its first report is also cla
   const web = service('web')
   const world = { services: [db, web], tasks: [task(web, 1, { nodeId: 'a' })], volumes: [{ ...own, dataId: '' }] }
   assert.equal(summary(await after(world, found('a', 'secret'))), 'data@a on a for [db.1,web.1]')
+})
+
+for (const [obstacle, volumes] of [
+  ['is being restored', [volume('data@a', { db: [1] }, { operation: { id: 'restore', nodeId: 'c' } })]],
+  ['would displace another volume of that name', [own, volume('data@b')]],
+  ['would displace a missing volume of that name', [own, volume('data@b', {}, { dataId: '', missing: true })]],
+] as const)
+  test(`a node with the secret does not take over a volume that ${obstacle}`, async () => {
+    assert.equal(summary(await after({ nodes: A_IS_DOWN, volumes }, found('b', 'data@a'))), summary(volumes))
+  })
+
+test('a volume that is taken over replaces the empty record that its new node has got meanwhile', async () => {
+  const volumes = [own, volume('data@b', { web: [1] }, { dataId: '' })]
+  const result = await after({ nodes: A_IS_DOWN, volumes }, found('b', 'data@a'))
+  assert.equal(summary(result), 'data@a on b for [db.1,web.1]')
+})
+
+test('a volume that a user creates during a restore does not become its data', async () => {
+  const restoring = volume('data@a', {}, { dataId: '', operation: { id: 'restore', nodeId: 'a' } })
+  assert.equal((await after({ volumes: [restoring] }, found('a', 'fresh')))[0]?.dataId, '')
+})
+
+test('an adopted volume is not claimed by a slot whose data is on another node', async () => {
+  const world = { volumes: [own], tasks: [task(db, 1, { nodeId: 'b' })] }
+  assert.equal(summary(await after(world, found('b', 'other'))), 'data@a on a for [db.1]; new on b for []')
+})
+
+const formerOn = (nodeId: string, secret: string) => ({
+  nodeId,
+  dataId: hash('sha256', secret),
+  keepAs: '',
+  released: true,
+})
+
+test('a clone does not take the former data of a node that is up, nor other former data than its own', async () => {
+  const moved = { ...own, former: [formerOn('c', 'oldest'), formerOn('gone', 'older'), formerOn('gone', 'old')] }
+  const listNodes = async (secret: string) =>
+    (await after({ volumes: [moved] }, found('b', secret)))[0]?.former.map(({ nodeId }) => nodeId)
+  assert.deepEqual(await listNodes('oldest'), ['c', 'gone', 'gone'])
+  assert.deepEqual(await listNodes('old'), ['c', 'gone', 'b'])
+})
+
+test('former data is remembered until its own node reports that this data is gone', async () => {
+  const former = formerOn('b', 'old')
+  const countAfter = async (nodeId: string, dataId: string) =>
+    (await after({ volumes: [{ ...own, former: [former] }] }, absent(nodeId, false, dataId)))[0]?.former.length
+  assert.equal(await countAfter('c', former.dataId), 1)
+  assert.equal(await countAfter('b', 'other'), 1)
+  assert.equal(await countAfter('b', former.dataId), 0)
+})
+
+test('a volume is not forgotten during its restore, although a user has removed its old data', async () => {
+  const restoring = volume('data@a', { db: [1] }, { operation: { id: 'restore', nodeId: 'a' } })
+  assert.equal((await after({ volumes: [restoring] }, absent('a', true)))[0]?.operation?.id, 'restore')
+})
+
+test('a volume that has had data is not forgotten because its node calls it foreign', async () => {
+  const report = AbsentVolume.create({ volumeId: own.id, dataId: own.dataId, foreign: true })
+  assert.equal((await after({ volumes: [own] }, (view) => writeAbsent(view, node('a'), report)))[0]?.missing, true)
+})
+
+test('a disk that returns with older data after it was missing counts as set back', async () => {
+  const report = AbsentVolume.create({ volumeId: own.id, dataId: own.dataId, lackedGeneration: 2 })
+  const volumes = [{ ...own, generation: 2, missing: true }]
+  assert.equal((await after({ volumes }, (view) => writeAbsent(view, node('a'), report)))[0]?.setBack, true)
+})
+
+test('a report that a later one has overtaken does not bring a removed volume back', async () => {
+  const store = await storeWith({ volumes: [{ ...own, removing: true }] })
+  const handlers = createReportHandlers({ store, clock: store.clock, random: systemRandom })
+  const context = { caller: { kind: 'node', nodeId: 'a' }, signal: new AbortController().signal } as CallContext
+  const storeIndex = store.view((view) => view.index)
+  await handlers.report(
+    VolumeReport.create({ storeIndex, absent: [{ volumeId: own.id, dataId: own.dataId }] }),
+    context,
+  )
+  const late = { name: 'data', secret: 'data@a', driver: { name: 'local' } }
+  await handlers.report(VolumeReport.create({ storeIndex: storeIndex - 1, found: [late] }), context)
+  assert.equal(
+    store.view((view) => view.count('volume')),
+    0,
+  )
+})
+
+const LAST_COPY = { operationId: 'move', phase: OperationPhase.FINISHING, done: true, dataId: hash('sha256', 'new') }
+
+/** Returns the operation of a move to node b, after that node's reports about the last copy. */
+async function afterLastCopy(...reports: readonly Partial<OperationReport>[]) {
+  const moving = volume('data@a', {}, { operation: { id: 'move', nodeId: 'b', phase: OperationPhase.FINISHING } })
+  const [result] = await after({ volumes: [moving] }, (view) => {
+    for (const fields of reports)
+      writeProgress(view, node('b'), OperationReport.create({ volumeId: own.id, ...LAST_COPY, ...fields }), 0)
+  })
+  return result?.operation
+}
+
+for (const [what, fields] of [
+  ['an earlier move', { operationId: 'earlier' }],
+  ['the first copy', { phase: OperationPhase.PREPARING }],
+  ['progress', { done: false, copiedBytes: 5 }],
+  ['data without a valid id', { dataId: '' }],
+] as const)
+  test(`a report about ${what} does not complete the last copy`, async () => {
+    assert.equal((await afterLastCopy(fields))?.done, false)
+  })
+
+test('a last copy that has failed ends the move, and one that is complete stays so', async () => {
+  assert.equal(await afterLastCopy({ error: 'no space' }), undefined)
+  const complete = await afterLastCopy({}, { done: false, copiedBytes: 5 })
+  assert.deepEqual([complete?.done, complete?.dataId], [true, LAST_COPY.dataId])
 })

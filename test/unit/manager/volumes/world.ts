@@ -89,6 +89,7 @@ export function volume(
 }
 
 export interface World {
+  readonly clock?: ManualClock
   readonly level?: number
   /** Replace the default nodes of the same id. */
   readonly nodes?: readonly Node[]
@@ -98,6 +99,7 @@ export interface World {
 }
 
 export async function storeWith({
+  clock = new ManualClock(),
   level = FEATURE_LEVEL,
   nodes = [],
   services = [],
@@ -105,7 +107,7 @@ export async function storeWith({
   volumes = [],
 }: World): Promise<Store> {
   const proposer = new MemoryProposer({ firstIndex: 0 })
-  const store = createStore({ proposer, clock: new ManualClock() })
+  const store = createStore({ proposer, clock })
   proposer.attach(store)
   await store.update((view) => {
     view.create('cluster', Cluster.fromPartial({ id: 'cluster', featureLevel: level }))

@@ -18,9 +18,11 @@ import {
 import { ReleaseRequest } from '../../../../../proto/gen/releases.ts'
 import { CreateRunRequest } from '../../../../../proto/gen/runs.ts'
 import { StackActionRequest } from '../../../../../proto/gen/stops.ts'
+import { abortOperation } from '../../../../../src/manager/volumes/operations.ts'
 import { writePointResult } from '../../../../../src/manager/volumes/points.ts'
 import { STACK_LABEL } from '../../../../../src/shared/base/stack-labels.ts'
 import { START_STOPPED } from '../../../../../src/shared/releases/choices.ts'
+import { UPGRADE_DATABASE } from '../../../../../src/shared/releases/database-upgrades.ts'
 import {
   ReleaseScene,
   toRequest,
@@ -358,6 +360,57 @@ test('data does not roll back if another stack uses it, its database has peers, 
   await assert.rejects(scene.begin(WITH_DATA), { code: 'not-granted', message: /restore the volume shop_db/ })
 })
 
+for (const [obstacle, change, message] of [
+  ['a plain container uses a volume', { hasContainers: true }, /belongs to no service/],
+  ['a volume is being removed', { removing: true }, /is being moved, replaced or removed/],
+] as const)
+  test(`data does not roll back while ${obstacle}`, async () => {
+    const scene = await startShop()
+    await scene.deploy(version(2))
+    // Its node would correct the record, or delete the data.
+    for (const worker of scene.cluster.workers) worker.crash(false)
+    await scene.write((view) => view.update('volume', { ...volumeOf(scene, 'shop_files'), ...change }))
+    await assert.rejects(scene.begin(WITH_DATA), { code: 'no-data-rollback', message })
+  })
+
+test('a volume that the user keeps does not roll back, although it has a point', async () => {
+  const scene = await startShop()
+  await scene.deploy(version(2))
+  await scene.deploy(withData({ keep: ['shop_files'] }))
+  assert.deepEqual(
+    ['shop_db', 'shop_files'].map((name) => volumeOf(scene, name).epoch),
+    [1, 0],
+  )
+})
+
+test('a volume that the earlier code does not mount keeps its files in a rollback with data', async () => {
+  const scene = await startShop()
+  const withPhotos = { web: { replicas: 1, uploads: ['shop_photos'] } }
+  for (const number of [2, 3]) await scene.deploy(version(number, withPhotos))
+  assert.ok(scene.view.get('release', 'shop/3')!.points.some(({ volumeName }) => volumeName === 'shop_photos'))
+  assert.equal((await scene.deploy(withData({ number: 1 }))).State, 'complete')
+  assert.deepEqual(
+    ['shop_db', 'shop_photos'].map((name) => volumeOf(scene, name).epoch),
+    [1, 0],
+  )
+})
+
+test('a rollback with data does not use a point from after a migration that had none', async () => {
+  const scene = await startShop()
+  await scene.deploy(version(2, labelled('off')))
+  await scene.deploy(version(3))
+  await assert.rejects(
+    scene.begin(withData({ number: 1 })),
+    /release 2 may have changed shop_db without a restore point/,
+  )
+})
+
+test('a rollback with data is refused if it would restore nothing', async () => {
+  const scene = await startShop()
+  await scene.deploy(version(2))
+  await assert.rejects(scene.begin(withData({ keep: ['shop_db', 'shop_files'] })), { code: 'no-data-rollback' })
+})
+
 const FAULTS: Readonly<Record<string, (scene: ReleaseScene) => Promise<unknown>>> = {
   cancel: async (scene) => scene.cancel((await scene.history())[0]!).catch(() => undefined),
   async leader({ cluster }) {
@@ -540,4 +593,89 @@ test('a deployment that ends before it has written names the command that has al
   await scene.deploy(toRunRequest(version(2), 'web'))
   const { Notes } = await scene.end(await scene.cancel(await scene.begin(version(2))))
   assert.match(Notes.join(), /shop_web-run of release 2 stays in place.*rollback --data shop 1/)
+})
+
+const UPGRADED: Changes = { db: { image: 'postgres:17' } }
+
+/** Deploys a shop whose node has reported the files of PostgreSQL 16. */
+async function startReportedShop(): Promise<ReleaseScene> {
+  const scene = await startShop()
+  const { id: volumeId, nodeId } = volumeOf(scene, 'shop_db')
+  const place = {
+    kind: 'postgres',
+    version: '16',
+    source: 'shop_db',
+    path: '/var/lib/postgresql/data',
+    isDeclared: true,
+  }
+  const places = [DataPlace.create({ ...place, slot: 1, nodeId, volumeId })]
+  await scene.write((view) => view.update('service', { ...view.byName('service', 'shop_db')[0]!, data: { places } }))
+  return scene
+}
+
+const toUpgrade = (changes: Changes): ReleaseRequest => ({
+  ...toRequest(version(1, changes)),
+  confirmed: [UPGRADE_DATABASE],
+})
+
+test('a database gets its new server together with the upgraded files, and its old files become the point', async () => {
+  const scene = await startReportedShop()
+  const release = await scene.begin(toUpgrade(UPGRADED))
+  while ((await scene.get(release)).State === 'running') {
+    assert.equal(scene.imageOf('shop_db'), volumeOf(scene, 'shop_db').epoch === 0 ? 'postgres:16' : 'postgres:17')
+    await scene.run(100)
+  }
+  const { State, Error } = await scene.get(release)
+  assert.equal(State, 'complete', Error)
+  const { epoch, missing } = volumeOf(scene, 'shop_db')
+  assert.deepEqual([epoch, missing], [1, false])
+  assert.match(scene.view.get('release', 'shop/2')!.points[0]!.point!.keptAs, /^shop_db\.before-upgrade-/)
+})
+
+test('a database whose upgrade is interrupted keeps its server and its files', async () => {
+  const scene = await startReportedShop()
+  const release = await scene.begin(toUpgrade(UPGRADED))
+  while (volumeOf(scene, 'shop_db').operation === undefined) await scene.run(10)
+  await scene.write((view) => abortOperation(view, volumeOf(scene, 'shop_db').operation!.id, 'no space', 0))
+  assert.match((await scene.end(release)).Error ?? '', /no space/)
+  assert.deepEqual([startsOf(scene, 'postgres:17'), volumeOf(scene, 'shop_db').epoch], [[], 0])
+})
+
+const UPGRADE_OBSTACLES: Readonly<Record<string, readonly [(scene: ReleaseScene) => Promise<unknown>, RegExp]>> = {
+  'has several replicas': [
+    (scene) =>
+      scene.update('shop_db', (spec) => ({ ...spec, mode: { mode: { $case: 'replicated', value: { replicas: 2 } } } })),
+    /other servers as peers/,
+  ],
+  'shares its volume with another stack': [
+    (scene) => scene.deploy({ name: 'blog', services: { reader: { volume: 'shop_db' } } }),
+    /a service of another stack/,
+  ],
+}
+
+for (const [obstacle, [arrange, message]] of Object.entries(UPGRADE_OBSTACLES))
+  test(`a database that ${obstacle} is not upgraded`, async () => {
+    const scene = await startReportedShop()
+    await arrange(scene)
+    await assert.rejects(scene.begin(toUpgrade(UPGRADED)), { code: 'no-upgrade', message })
+  })
+
+test('a database is not upgraded in a release that also sends it to another node', async () => {
+  const scene = await startReportedShop()
+  const constraint = `node.id!=${volumeOf(scene, 'shop_db').nodeId}`
+  const request = toUpgrade({ db: { ...UPGRADED['db'], constraint } })
+  await assert.rejects(scene.begin(request), { code: 'no-upgrade', message: /would also leave node/ })
+})
+
+test('the consent to leave another mount does not let the database start empty', async () => {
+  const scene = await startReportedShop()
+  await scene.deploy(version(1, { db: { uploads: ['shop_dumps'] } }))
+  scene.withFiles.add('shop_dumps')
+  await scene.deploy(await scene.accept(version(1), 'other-data:shop_db'))
+  assert.equal(scene.view.byName('service', 'shop_db')[0]?.data?.places[0]?.mayLeave, false)
+})
+
+test('a release to an older version of a database needs consent', async () => {
+  const scene = await startShop()
+  await assert.rejects(scene.begin(version(1, { db: { image: 'postgres:15' } })), { code: 'not-confirmed' })
 })

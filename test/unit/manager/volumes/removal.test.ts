@@ -1,0 +1,70 @@
+/** When a user may remove a volume, and when the cluster forgets one. */
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { NodeState, TaskState, type Volume } from '../../../../proto/gen/objects.ts'
+import { removeVolume } from '../../../../src/manager/control/volumes.ts'
+import { isObsolete } from '../../../../src/manager/volumes/loop.ts'
+import { EssaimError } from '../../../../src/shared/base/errors.ts'
+import { node, service, storeWith, task, volume, type World } from './world.ts'
+
+const db = service('db')
+const data = (more: Parameters<typeof volume>[2] = {}): Volume => volume('data@a', { db: [1] }, more)
+const taskIn = (state: TaskState) => task(db, 1, { nodeId: 'a', volumeIds: ['data@a'], status: { state } })
+const A_IS_DOWN = [node('a', { state: NodeState.DOWN })]
+
+/** Returns `deleted` if the node is told to delete the data, `forgotten` if only the record goes, or an error code. */
+async function remove(world: World, force: boolean): Promise<string> {
+  const store = await storeWith({ volumes: [data()], ...world })
+  try {
+    await store.update((view) => removeVolume(view, view.get('volume', 'data@a')!, force))
+  } catch (error) {
+    assert.ok(error instanceof EssaimError)
+    return error.code
+  }
+  return store.view((view) => view.get('volume', 'data@a')?.removing === true) ? 'deleted' : 'forgotten'
+}
+
+/** The volume, and the outcomes without and with --force. */
+const REMOVALS: readonly (readonly [string, World, string, string])[] = [
+  ['that nothing uses', {}, 'deleted', 'deleted'],
+  ['that its node has not created', { volumes: [data({ dataId: '' })] }, 'forgotten', 'forgotten'],
+  ['of a service without tasks', { services: [db] }, 'volume-in-use', 'deleted'],
+  [
+    'of a service whose task has ended',
+    { services: [db], tasks: [taskIn(TaskState.FAILED)] },
+    'volume-in-use',
+    'deleted',
+  ],
+  ['of a running service', { services: [db], tasks: [taskIn(TaskState.RUNNING)] }, 'volume-in-use', 'volume-in-use'],
+  ['of a task that outlives its service', { tasks: [taskIn(TaskState.RUNNING)] }, 'volume-in-use', 'volume-in-use'],
+  ['that a new service will look for', { services: [service('new')] }, 'volume-in-use', 'deleted'],
+  ['of a plain container', { volumes: [data({ hasContainers: true })] }, 'volume-in-use', 'volume-in-use'],
+  ['that is moving', { volumes: [data({ operation: { id: 'move', nodeId: 'b' } })] }, 'volume-busy', 'volume-busy'],
+  ['on a node that is down', { nodes: A_IS_DOWN }, 'node-down', 'forgotten'],
+  ['whose data is missing', { services: [db], volumes: [data({ missing: true })] }, 'volume-in-use', 'forgotten'],
+]
+
+for (const [which, world, plain, forced] of REMOVALS)
+  test(`the removal of a volume ${which} ends as ${plain}, and with --force as ${forced}`, async () => {
+    assert.deepEqual([await remove(world, false), await remove(world, true)], [plain, forced])
+  })
+
+for (const [which, lost, isForgotten] of [
+  ['a missing volume that a slot waits for', data({ missing: true }), false],
+  ['a missing volume without claims', volume('data@a', {}, { missing: true }), true],
+  ['an unused volume', volume('data@a'), false],
+  ['the volume of a slot on a removed node', volume('data@gone', { db: [1] }), false],
+  ['the volume of a global service on a removed node', volume('data@gone', { agent: [0] }), true],
+  [
+    'a removed volume of a removed node',
+    volume('data@gone', { db: [1] }, { removing: true, replication: { copies: [{ nodeId: 'b' }] } }),
+    true,
+  ],
+] as const)
+  test(`the cluster ${isForgotten ? 'forgets' : 'remembers'} ${which}`, async () => {
+    const store = await storeWith({})
+    assert.equal(
+      store.view((view) => isObsolete(view, lost)),
+      isForgotten,
+    )
+  })
