@@ -34,7 +34,7 @@ export const AREAS: Readonly<Record<string, Area>> = {
       'unit/manager/{control,orchestrator,scheduler}/!(large-services|linearizable|packing|slot-states)',
       'unit/manager/{forecast,node-shutdown,preview-expiry,upgrade-and-reboot}',
       'unit/manager/{allocator/replica-identity,automation/sleep-groups,dispatcher/hub}',
-      'unit/manager/stacks/{start-guards,stop-limits,stops}',
+      'unit/manager/stacks/{earlier-data,start-guards,stop-limits,stops}',
       'unit/manager/stacks/releases/!(variables*|env-files)',
       'unit/worker/{ended-tasks,faults,runner,stopped-tasks,volume-*}',
       'unit/data/{databases,history,replication}/!(planted-bugs)',

@@ -225,6 +225,11 @@ test('history: a task whose container can be started again stays', () => {
   assert.equal(say(decideHistory([revivable, ended('b', 30)], 0, readyNode)), '')
 })
 
+test('history: an ended task stays until the orchestrator has decided about its replacement', () => {
+  const undecided = task('a', FAILED, { ...ended('a', 40), desiredState: RUNNING })
+  assert.equal(say(decideHistory([undecided, ended('b', 30)], 0, readyNode)), '')
+})
+
 test('history: an orphan of a node that is still silent stays', () => {
   const slot = [
     task('live', RUNNING, { meta: { createdAtMs: NOW_MS } }),

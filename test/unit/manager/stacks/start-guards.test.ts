@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ControlService } from '../../../../proto/gen/control.ts'
-import type { Volume } from '../../../../proto/gen/objects.ts'
+import { VolumeOperation, type Volume } from '../../../../proto/gen/objects.ts'
 import { StackActionRequest } from '../../../../proto/gen/stops.ts'
 import { withContainer } from '../../../../src/manager/stacks/releases/model/specs.ts'
 import { maybeRevive } from '../../../../src/manager/task-rules/revival.ts'
@@ -29,8 +29,15 @@ test('a replica that has ended is revived only on the node that has its current 
     })
   const otherNode = scene.cluster.workers.find((other) => other !== worker)!
   assert.equal(isRevivedWith({}), true)
-  for (const change of [{ nodeId: otherNode.nodeId }, { missing: true }, { missing: true, setBack: true }])
-    assert.equal(isRevivedWith(change), false, JSON.stringify(change))
+  const operation = VolumeOperation.create({ id: 'move', nodeId: otherNode.nodeId })
+  const changes = [
+    { nodeId: otherNode.nodeId },
+    { operation },
+    { missing: true },
+    { missing: true, setBack: true },
+    { removing: true },
+  ]
+  for (const change of changes) assert.equal(isRevivedWith(change), false, JSON.stringify(change))
 })
 
 test('after a reboot, a container starts only when a manager has confirmed its task', async () => {

@@ -327,3 +327,20 @@ test('a service that joins volumes takes the one in use, and none if two of that
   assert.deepEqual(await listJoined(volume('data@a', { old: [1] }, { removing: true }), used), [used.id])
   assert.deepEqual(await listJoined(volume('data@a', { old: [1] }), used), [])
 })
+
+test('a slot keeps a volume that is named after its node when that node joins again with another id', async () => {
+  const named = service('db', { sources: ['v-{{.Node.ID}}'] })
+  const rejoined = withOwner(volume('v-old@old', { db: [1] }, { hostname: 'b' }), { nodeId: 'b', hostname: 'b' })
+  const store = await storeWith({ services: [named], volumes: [rejoined] })
+  assert.equal(
+    store.view((view) => bindingOf(view, task(named, 1)).nodeId),
+    'b',
+  )
+})
+
+test('a slot mounts the volume that it has claimed, although its template now names another one on that node', async () => {
+  const named = service('db', { sources: ['v-{{.Node.Hostname}}'] })
+  const claimed = volume('v-old@a', { db: [1] }, { namedFor: { nodeId: 'a', hostname: 'old' } })
+  const store = await storeWith({ services: [named], volumes: [volume('v-a@a'), claimed] })
+  assert.deepEqual(await store.update((view) => claimVolumes(view, task(named, 1), node('a'))), [claimed.id])
+})

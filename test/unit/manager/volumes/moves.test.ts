@@ -8,18 +8,20 @@ import {
   ReleaseState,
   TaskState,
   type DeepPartial,
+  type Service,
   type Task,
   type VolumeOperation,
 } from '../../../../proto/gen/objects.ts'
 import { systemRandom } from '../../../../src/shared/base/ids.ts'
 import { silentLogger } from '../../../../src/shared/base/logger.ts'
-import { cancelMove } from '../../../../src/manager/control/volumes.ts'
+import type { ControlParts } from '../../../../src/manager/control/parts.ts'
+import { cancelMove, volumeHandlers } from '../../../../src/manager/control/volumes.ts'
 import { findDeparture } from '../../../../src/manager/task-rules/departure.ts'
 import { findObsoleteHoldings } from '../../../../src/manager/replication/loop.ts'
 import { withContainer } from '../../../../src/manager/stacks/releases/model/specs.ts'
 import { describeStranding } from '../../../../src/manager/volumes/displaced.ts'
 import { isObsolete, VolumeLoop } from '../../../../src/manager/volumes/loop.ts'
-import { groupOf, planMove, startMove } from '../../../../src/manager/volumes/moves.ts'
+import { groupOf, needsMove, planMove, startMove } from '../../../../src/manager/volumes/moves.ts'
 import { decidePhase } from '../../../../src/manager/volumes/phases.ts'
 import { formatStatus } from '../../../../src/manager/volumes/status.ts'
 import { eventually } from '../../../kit/cluster.ts'
@@ -171,6 +173,11 @@ const PHASES: Readonly<Record<string, readonly [DeepPartial<VolumeOperation>, Wo
     {},
     { tasks: [running, onTarget(TaskState.READY)] },
     /"phase":1/,
+  ],
+  'the tasks keep running until the first copy is complete, although the new task is prepared': [
+    { done: false },
+    { tasks: [running, onTarget(TaskState.READY)] },
+    /wait/,
   ],
   'a move ends if the target rejects the new task': [
     {},
@@ -400,4 +407,28 @@ for (const [what, world, expected] of [
   test(`a change of a service ${expected ? 'strands' : 'does not strand'} its volume if ${what}`, async () => {
     const store = await storeWith({ volumes: [own], ...world })
     assert.match(store.view((view) => describeStranding(view, on('db', 'a').spec, 0)) ?? '', expected ?? /^$/)
+  })
+
+test('a volume stays on a drained node for a global service, and for a cache', async () => {
+  const mustMove = async (user: Service, slot: number): Promise<boolean> => {
+    const store = await storeWith({ nodes: [node('a', { drained: true })], services: [user] })
+    return store.view((view) => needsMove(view, volume('data@a', { db: [slot] })))
+  }
+  const cache = service('db', { labels: { 'essaim.volume.move': 'cache' } })
+  assert.deepEqual([await mustMove(db, 1), await mustMove(db, 0), await mustMove(cache, 1)], [true, false, false])
+})
+
+for (const [obstacle, volumes, message] of [
+  ['a plain container uses it', [{ ...own, hasContainers: true }], /belongs to no service/],
+  ['its last move is not confirmed', [volume('data@a', {}, { former: [{ nodeId: 'c' }] })], /is being created, moved/],
+  ['the target has a volume of that name', [own, volume('data@b')], /another volume named data/],
+] as const)
+  test(`a user cannot move a volume if ${obstacle}`, async () => {
+    const store = await storeWith({ services: [db], volumes })
+    const handlers = volumeHandlers({ store, clock: store.clock, random: systemRandom } as ControlParts)
+    const context = { caller: { kind: 'local' }, signal: new AbortController().signal } as const
+    await assert.rejects(handlers.moveVolume({ reference: own.id, node: 'b', cancel: false }, context), {
+      code: 'volume-unmovable',
+      message,
+    })
   })

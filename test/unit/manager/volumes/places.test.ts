@@ -123,6 +123,14 @@ test('a new service must find the database that a removed one has left, but not 
   assert.equal((await inherit([service('old')])).data, undefined)
 })
 
+test('the volume of a database records it, so that the check outlasts the service', async () => {
+  const { store } = await report(service('app'), DATABASE)
+  assert.equal(
+    store.view((view) => view.get('volume', 'data@a')?.database?.version),
+    '15',
+  )
+})
+
 test('each replica of a database returns to the node of its own host directory', async () => {
   const toPlaces = (slot: number, nodeId: string) =>
     [DATABASE, {}].map((place) => ({ ...place, source: '/srv', slot, nodeId }))

@@ -1,10 +1,13 @@
 /** When a user may remove a volume, and when the cluster forgets one. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { NodeState, TaskState, type Volume } from '../../../../proto/gen/objects.ts'
-import { removeVolume } from '../../../../src/manager/control/volumes.ts'
+import { ListRequest } from '../../../../proto/gen/control.ts'
+import { NodeState, TaskState, type Service, type Volume } from '../../../../proto/gen/objects.ts'
+import type { ControlParts } from '../../../../src/manager/control/parts.ts'
+import { removeVolume, toDetails, volumeHandlers } from '../../../../src/manager/control/volumes.ts'
 import { isObsolete } from '../../../../src/manager/volumes/loop.ts'
 import { EssaimError } from '../../../../src/shared/base/errors.ts'
+import { systemRandom } from '../../../../src/shared/base/ids.ts'
 import { node, service, storeWith, task, volume, type World } from './world.ts'
 
 const db = service('db')
@@ -68,3 +71,22 @@ for (const [which, lost, isForgotten] of [
       isForgotten,
     )
   })
+
+test('a volume counts as in use, and so is not pruned, while anything needs it', async () => {
+  const isInUse = async (stored: Volume, services: readonly Service[] = []): Promise<boolean> =>
+    (await storeWith({ services })).view((view) => toDetails(view, stored).inUse)
+  assert.equal(await isInUse(data()), false)
+  assert.equal(await isInUse(data(), [db]), true)
+  for (const fields of [{ needed: true }, { hasContainers: true }, { operation: { id: 'o' } }])
+    assert.equal(await isInUse(data(fields)), true, JSON.stringify(fields))
+})
+
+test('the list of dangling volumes, which a prune removes, has only those that nothing uses', async () => {
+  const store = await storeWith({ services: [db], volumes: [data(), volume('old@a')] })
+  const handlers = volumeHandlers({ store, clock: store.clock, random: systemRandom } as ControlParts)
+  const { volumes } = await handlers.listVolumes(ListRequest.create({ filters: { dangling: { values: ['true'] } } }))
+  assert.deepEqual(
+    volumes.map((details) => details.volume?.name),
+    ['old'],
+  )
+})

@@ -252,3 +252,16 @@ test('a last copy that has failed ends the move, and one that is complete stays 
   const complete = await afterLastCopy({}, { done: false, copiedBytes: 5 })
   assert.deepEqual([complete?.done, complete?.dataId], [true, LAST_COPY.dataId])
 })
+
+test('other data under the name of a volume does not take its place', async () => {
+  assert.equal((await after({ volumes: [own] }, found('a', 'other')))[0]?.dataId, own.dataId)
+})
+
+test('a second replicated volume of one name is not adopted', async () => {
+  const driver = { name: 'replicated', options: {} }
+  const second = FoundVolume.create({ name: 'data', secret: 'other', driver })
+  const volumes = await after({ volumes: [{ ...own, driver }] }, (view) =>
+    writeFound(view, node('b'), second, () => 'new'),
+  )
+  assert.equal(summary(volumes), 'data@a on a for [db.1]')
+})

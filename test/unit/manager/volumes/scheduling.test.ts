@@ -1,0 +1,56 @@
+/** The scheduler's loop assigns a task only while its data allows it. */
+import assert from 'node:assert/strict'
+import { test, type TestContext } from 'node:test'
+import { setImmediate } from 'node:timers/promises'
+import { MountType, Service, type Volume } from '../../../../proto/gen/objects.ts'
+import { createScheduler } from '../../../../src/manager/scheduler/index.ts'
+import type { Store } from '../../../../src/manager/store/index.ts'
+import { silentLogger } from '../../../../src/shared/base/logger.ts'
+import { service, storeWith, task, volume } from './world.ts'
+
+const db = service('db')
+const pending = task(db, 1)
+
+async function runScheduler(t: TestContext, store: Store): Promise<void> {
+  const scheduler = createScheduler({ store, clock: store.clock, logger: silentLogger })
+  t.after(() => scheduler.stop())
+  await scheduler.start()
+  for (let turn = 0; turn < 20; turn += 1) await setImmediate()
+}
+
+const RACES: readonly (readonly [string, Partial<Volume>, string])[] = [
+  ['goes missing', { missing: true }, ''],
+  ['arrives on another node', { nodeId: 'b' }, 'b'],
+]
+
+for (const [event, change, nodeId] of RACES)
+  test(`a task is not assigned to a node if its data ${event} between the decision and its entry`, async (t) => {
+    const store = await storeWith({ services: [db], tasks: [pending], volumes: [volume('data@a', { db: [1] })] })
+    const attempt = store.attempt.bind(store)
+    const afterChange: Store['attempt'] = async (...args) => {
+      await store.update((view) => view.update('volume', { ...view.get('volume', 'data@a')!, ...change }))
+      return attempt(...args)
+    }
+    t.mock.method(store, 'attempt', afterChange, { times: 1 })
+    await runScheduler(t, store)
+    assert.equal(
+      store.view((view) => view.get('task', pending.id)?.nodeId),
+      nodeId,
+    )
+  })
+
+test('of two servers that wait together for one database on a file server, only one gets a node', async (t) => {
+  const driverOptions = { type: 'nfs', device: ':/db', o: 'addr=192.0.2.9' }
+  const mounts = [
+    { type: MountType.VOLUME, source: 'data', target: '/var/lib/postgresql/data', volume: { driverOptions } },
+  ]
+  const spec = { ...db.spec, task: { runtime: { $case: 'container', value: { image: 'postgres', mounts } } } } as const
+  const server = Service.create({ ...db, spec })
+  const tasks = [1, 2].map((slot) => task(server, slot, { sharesDatabase: false }))
+  const store = await storeWith({ services: [server], tasks })
+  await runScheduler(t, store)
+  assert.equal(
+    store.view((view) => [...view.list('task')].filter(({ nodeId }) => nodeId !== '').length),
+    1,
+  )
+})
