@@ -18,6 +18,7 @@ import {
   unavailable,
   notImplemented,
 } from '../shared/base/errors.ts'
+import { findBug, type Faults } from '../shared/base/faults.ts'
 import type { Logger } from '../shared/base/logger.ts'
 import { authorize, type Authorization } from './authorization.ts'
 import { ConnectionLimit } from './connections.ts'
@@ -64,6 +65,7 @@ const MALFORMED: Readonly<Record<string, readonly [status: string, message: stri
 export interface ApiServerComponents {
   readonly routes: readonly ApiRoute[]
   readonly logger: Logger
+  readonly faults: Faults
   readonly clock?: Clock
   readonly authorization?: Authorization
   readonly observe?: RequestObserver
@@ -117,10 +119,10 @@ export interface ServerShare {
 }
 
 export function createApiServer(components: ApiServerComponents, options: ApiServerOptions): ApiServer {
-  const { logger, clock = systemClock(), authorization, observe } = components
+  const { logger, faults, clock = systemClock(), authorization, observe } = components
   const limits = { ...API_LIMITS, ...options.limits }
   const connections = new ConnectionLimit(limits.connections, clock, logger)
-  const serving = { ...options, limits, connections, clock, logger, authorization, observe }
+  const serving = { ...options, limits, connections, clock, logger, faults, authorization, observe }
   const router = createRouter([...components.routes, ...unservedRoutes(components.routes)])
   const respond = (request: IncomingMessage, response: ServerResponse, share?: ServerShare, socket?: Socket): void => {
     handle(router, request, response, { ...serving, socket, share }).catch((error: unknown) => {
@@ -196,6 +198,7 @@ interface Serving extends Pick<ApiServerOptions, 'version' | 'experimental'> {
   readonly connections: ConnectionLimit
   readonly clock: Clock
   readonly logger: Logger
+  readonly faults: Faults
   readonly socket: Socket | undefined
   readonly share: ServerShare | undefined
   readonly authorization: Authorization | undefined
@@ -216,8 +219,9 @@ async function handle(
   router: ApiRouter,
   request: IncomingMessage,
   response: ServerResponse,
-  { version, experimental = false, limits, connections, clock, logger, socket, share, authorization, observe }: Serving,
+  serving: Serving,
 ): Promise<void> {
+  const { version, experimental = false, limits, connections, clock, socket, share, authorization, observe } = serving
   response.setHeader('Api-Version', `1.${String(NEWEST_API_VERSION)}`)
   response.setHeader('Docker-Experimental', String(experimental))
   response.setHeader('Ostype', 'linux')
@@ -264,9 +268,11 @@ async function handle(
     observer?.ended({ status: response.statusCode, error: undefined })
   } catch (error) {
     const { status, message } = replyOfError(error)
+    const { logger, faults } = serving
     const facts = { method: exchange.method, path: exchange.path, status, message }
     // If the client has closed the connection, errors that follow from this are not failures.
     if (exchange.signal.aborted || response.destroyed) logger.debug(facts, 'client disconnected')
+    else if (findBug(error)) faults.note({ part: 'API' }, error)
     else if (isInternalFailure(error, status)) logger.error({ ...facts, error }, 'request failed')
     else logger.debug(facts, 'request refused')
     observer?.ended({ status, error })

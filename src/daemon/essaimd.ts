@@ -10,7 +10,7 @@ import { chmodSync, mkdirSync } from 'node:fs'
 import { isDeepStrictEqual } from 'node:util'
 import { systemClock, type Clock } from '../shared/base/clock.ts'
 import { isSystemError } from '../shared/base/errors.ts'
-import { Faults, withFaults } from '../shared/base/faults.ts'
+import { Faults } from '../shared/base/faults.ts'
 import type { Startable } from '../shared/base/lifecycle.ts'
 import type { Logger } from '../shared/base/logger.ts'
 import { CheckedClock } from './checked-clock.ts'
@@ -57,7 +57,7 @@ export function createEssaimd({ configuration, logger, clock = createDaemonClock
   chmodSync(dataRoot, DATA_ROOT_MODE)
   const checked = new CheckedClock({ clock, logger }, join(dataRoot, 'clock.json'))
   const faults = new Faults({ clock, logger })
-  const basics: Basics = { configuration, clock: withFaults(checked.clock, faults), logger, faults }
+  const basics: Basics = { configuration, clock: checked.clock, logger, faults }
   const machine = readMachineFacts(basics)
   const { stages, bus } = createParts(basics, machine)
   return {

@@ -167,10 +167,9 @@ class FeatureGuard {
   #tell(hook: () => void): void {
     const { faults, logger } = this.basics
     try {
-      hook()
+      faults.notify(`hooks of the ${this.#name}`, [hook], undefined)
     } catch (error) {
-      if (isBug(error)) faults.note({ part: `hooks of the ${this.#name}` }, error)
-      else logger.warn({ feature: this.#name, reason: messageOf(error) }, 'a feature has missed an event')
+      logger.warn({ feature: this.#name, reason: messageOf(error) }, 'a feature has missed an event')
     }
   }
 }

@@ -1,5 +1,6 @@
 /** The engine's options with their defaults, and the interface through which it reaches the cluster's networks. */
 import type { Clock } from '../shared/base/clock.ts'
+import type { Faults } from '../shared/base/faults.ts'
 import type { Logger } from '../shared/base/logger.ts'
 import type { NetworkPlane } from '../overlay/contract.ts'
 import type { DeviceCatalog } from '../runtime/cdi/index.ts'
@@ -73,6 +74,7 @@ export interface EngineOptions {
   readonly remappedIds?: IdRanges | undefined
   readonly clock: Clock
   readonly logger: Logger
+  readonly faults: Faults
   /** Returns true if the task may start its container again. Pruning then leaves that container alone. */
   readonly mayTaskRunAgain?: (taskId: string) => boolean
   /** Paths of the OCI runtimes, by name. Default: crun and runc. */

@@ -1,7 +1,6 @@
 /** Sends this node's events to all listeners, in Docker's format. */
 import type { Clock } from '../shared/base/clock.ts'
-import { faultsOf, type Faults } from '../shared/base/faults.ts'
-import type { Logger } from '../shared/base/logger.ts'
+import type { Faults } from '../shared/base/faults.ts'
 import { EVENT_STACK, type EngineEvent } from '../shared/api-types/events.ts'
 import type { Container } from './container.ts'
 
@@ -10,9 +9,9 @@ export class EventHub {
   readonly #clock: Clock
   readonly #faults: Faults
 
-  constructor(components: { readonly clock: Clock; readonly logger: Logger }) {
+  constructor(components: { readonly clock: Clock; readonly faults: Faults }) {
     this.#clock = components.clock
-    this.#faults = faultsOf(components)
+    this.#faults = components.faults
   }
 
   subscribe(listener: (event: EngineEvent) => void): () => void {

@@ -3,6 +3,7 @@ import { lookup } from 'node:dns/promises'
 import { isIPv4 } from 'node:net'
 import type { Clock } from '../shared/base/clock.ts'
 import { messageOf } from '../shared/base/errors.ts'
+import type { Faults } from '../shared/base/faults.ts'
 import type { Logger } from '../shared/base/logger.ts'
 import { ReconcileLoop } from '../shared/base/reconcile-loop.ts'
 
@@ -22,7 +23,10 @@ export class OutsideHosts {
   readonly #onChange: () => void
   #hosts: ReadonlyMap<string, Host> = new Map()
 
-  constructor(components: { readonly clock: Clock; readonly logger: Logger }, onChange: () => void) {
+  constructor(
+    components: { readonly clock: Clock; readonly logger: Logger; readonly faults: Faults },
+    onChange: () => void,
+  ) {
     this.#onChange = onChange
     this.#loop = new ReconcileLoop(components, {
       part: 'lookup of outside servers',

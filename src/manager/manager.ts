@@ -7,7 +7,7 @@ import { NodeRole, NodeState, type Cluster, type Node, type NodeStatus } from '.
 import { VolumesService } from '../../proto/gen/volumes.ts'
 import type { Clock } from '../shared/base/clock.ts'
 import { messageOf } from '../shared/base/errors.ts'
-import { faultsOf, type Faults } from '../shared/base/faults.ts'
+import type { Faults } from '../shared/base/faults.ts'
 import type { Startable } from '../shared/base/lifecycle.ts'
 import type { Logger } from '../shared/base/logger.ts'
 import type { Random } from '../shared/base/random.ts'
@@ -74,6 +74,7 @@ export interface ManagerComponents {
   readonly clock: Clock
   readonly random: Random
   readonly logger: Logger
+  readonly faults: Faults
   /** Creates the Raft node with the manager's state machine: on its own thread, or on this one in a simulation. */
   createRaft(machine: StateMachine, events: RaftEvents): RaftNode
   /** Forwards calls to the leader. */
@@ -163,7 +164,7 @@ class ComposedManager implements Manager {
     this.#options = options
     this.#mustDemoteOthers = options.demoteOthers === true
     const { clock, random, logger, credentials } = components
-    this.faults = faultsOf({ clock, logger })
+    this.faults = components.faults
     // Store and Raft depend on each other. Neither is used before both exist.
     const proposer: Proposer = { propose: (data, signal) => this.raft.propose(data, signal) }
     const store = createStore({ clock, proposer, faults: this.faults })

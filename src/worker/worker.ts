@@ -173,6 +173,7 @@ class TaskWorker implements NodeWorker {
       nodeId: this.#options.nodeId,
       clock: this.#components.clock,
       logger: this.#components.logger,
+      faults: this.#components.faults,
       tasks: this.#tasks,
       assigned: () => (this.#hasAllItems ? this.#set.items : undefined),
       routed: () => (this.#hasAllItems ? this.#routedItems() : undefined),
@@ -222,7 +223,8 @@ class TaskWorker implements NodeWorker {
   #makeAgent(): Agent {
     const { clock, random, logger, credentials, overrides } = this.#components
     const thread = this.#options.heartbeatThread
-    const own = (): Heartbeats => (thread === undefined ? inlineHeartbeats(clock) : threadedHeartbeats(logger, thread))
+    const own = (): Heartbeats =>
+      thread === undefined ? inlineHeartbeats(clock) : threadedHeartbeats(this.#components, thread)
     const heartbeats = overrides?.heartbeats ?? own()
     const connect = overrides?.connect ?? connectDispatcher
     const dial = (address: string): string => this.#components.dialAddress?.(address) ?? address

@@ -22,6 +22,7 @@ const errors = InjectedErrors.build({
     after: /function toCheckedService.*\{/,
     object: 'service.spec.annotations.name',
   },
+  call: { file: 'src/manager/control/payloads.ts', after: /async listSecrets\(.*\{/ },
   uncaught: { file: 'src/daemon/main.ts', after: "process.on('SIGHUP', () => {" },
   apply: { file: 'src/manager/store/store.ts', after: 'apply(index: number, data: Uint8Array): void {' },
 })
@@ -112,6 +113,12 @@ test('a bug in the check of one service leaves the problems of the others in sta
   }
   await m1.docker('service', 'rm', 'unplaced')
   await untilNoProblems()
+})
+
+test('a bug in the handler of a call fails that call, and is reported', async () => {
+  using _ = errors.inject('call')
+  await assert.rejects(m1.docker('secret', 'ls'), /injected error in call/)
+  await statusSays(m1, /the handling of calls on m1: TypeError: injected error in call/)
 })
 
 test('a bug in a hook on assignments, or in a promise that nobody awaits, stops no task', async () => {

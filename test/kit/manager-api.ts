@@ -41,6 +41,7 @@ import { startCluster, type TestCluster } from '../unit/manager/control/cluster.
 import { runHandlers } from '../../src/manager/stacks/runs/index.ts'
 import { unavailable } from '../../src/shared/base/errors.ts'
 import { tagHandlers } from '../../src/manager/stacks/tags/index.ts'
+import { createFaults } from './basics.ts'
 
 const refuseCall = (): Promise<never> => Promise.reject(unavailable('no-node', 'there are no nodes'))
 
@@ -61,7 +62,10 @@ export class ManagerApi implements AsyncDisposable {
     this.cluster = cluster
     this.#local = local
     this.#channel = openLocalChannel(join(directory, 'manager.sock'))
-    const api = createApiServer({ routes: this.#routes(), logger: silentLogger }, { version: 'test' })
+    const api = createApiServer(
+      { routes: this.#routes(), logger: silentLogger, faults: createFaults() },
+      { version: 'test' },
+    )
     this.#http = createServer(api.httpOptions)
     api.serve(this.#http)
   }
@@ -70,7 +74,10 @@ export class ManagerApi implements AsyncDisposable {
     const directory = await mkdtemp(join(tmpdir(), 'essaim-api-'))
     const cluster = await startCluster()
     await cluster.addNode(makeNode('node1'))
-    const local = new LocalServer({ logger: silentLogger }, { socketPath: join(directory, 'manager.sock') })
+    const local = new LocalServer(
+      { logger: silentLogger, faults: createFaults() },
+      { socketPath: join(directory, 'manager.sock') },
+    )
     const leadership = { leader: () => ({ here: true }) as const, onChange: () => () => undefined }
     const managers = { call: () => Promise.reject(new Error('there is one manager')), close: () => undefined }
     const { store } = cluster

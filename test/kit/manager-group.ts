@@ -27,6 +27,7 @@ import {
 } from '../../src/manager/rpc/index.ts'
 import { createStore, type Proposer, type Store } from '../../src/manager/store/index.ts'
 import type { AgentCredentials } from '../../src/worker/agent/connection.ts'
+import { createFaults } from './basics.ts'
 import { MemoryProposer } from './memory-proposer.ts'
 
 export const CLUSTER_ID = 'testcluster'
@@ -79,6 +80,7 @@ export class TestManager {
         credentials: rotating,
         clock,
         logger: silentLogger,
+        faults: createFaults(),
         leaderProxy: new LeaderProxy({
           leadership,
           managers: new ChannelManagerCaller({ credentials: rotating }, { clusterId: CLUSTER_ID }),

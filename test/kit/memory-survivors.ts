@@ -27,11 +27,12 @@ export async function startSmallEngine(mebibytes: number): Promise<ContainerEngi
   mkdirSync('/var/lib/essaim', { recursive: true })
   const dataRoot = mkdtempSync('/var/lib/essaim/memory-')
   const execRoot = mkdtempSync('/run/essaim-')
-  const basics = { dataRoot, execRoot, clock: systemClock(), logger: createLogger({ level: 'error' }) }
+  const clock = systemClock()
+  const logger = createLogger({ level: 'error' })
+  const basics = { dataRoot, execRoot, clock, logger, faults: new Faults({ clock, logger }) }
   const { images, snapshots } = createImages({ ...basics, usersOf: () => [] })
   const volumes = new Volumes(basics)
-  const faults = new Faults(basics)
-  const plane = createNetworkPlane({ ...basics, faults, execRoot: `${execRoot}/net`, stateDir: `${dataRoot}/network` })
+  const plane = createNetworkPlane({ ...basics, execRoot: `${execRoot}/net`, stateDir: `${dataRoot}/network` })
   const reservedMemoryBytes = totalmem() - mebibytes * MIB
   const devices = new DeviceCatalog([])
   const engine = createContainerEngine({ ...basics, images, snapshots, volumes, plane, devices, reservedMemoryBytes })

@@ -5,6 +5,7 @@ import { silentLogger, type Logger } from '../../src/shared/base/logger.ts'
 import { createRoot, type RootMaterial } from '../../src/manager/ca/authority.ts'
 import type { NodeRoleName } from '../../src/shared/peer/identity.ts'
 import { PeerLayer, type NodeContact, type Membership, type OwnNode } from '../../src/shared/peer/index.ts'
+import { createFaults } from './basics.ts'
 import { issueFor } from './node-certificates.ts'
 
 const HOUR_MS = 3_600_000
@@ -41,7 +42,7 @@ export class TestPeers {
     const credentials = await issueFor(await this.#root, subject, life)
     const own = { ...subject, credentials, advertiseAddress: '127.0.0.1', managers: [] }
     const layer = new PeerLayer(
-      { clock: this.#clock, logger, membership: this.#membership, hasAddress: () => true },
+      { clock: this.#clock, logger, faults: createFaults(), membership: this.#membership, hasAddress: () => true },
       { port },
     )
     await layer.become(own)

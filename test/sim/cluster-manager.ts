@@ -1,6 +1,7 @@
 /** A complete manager on a simulated machine, which can be killed, paused, disconnected and powered off. */
 import { generateKeyPairSync } from 'node:crypto'
 import type { Clock } from '../../src/shared/base/clock.ts'
+import { Faults } from '../../src/shared/base/faults.ts'
 import { silentLogger } from '../../src/shared/base/logger.ts'
 import { seededRandom, type Random } from '../../src/shared/base/random.ts'
 import { unavailable, type EssaimError } from '../../src/shared/base/errors.ts'
@@ -95,6 +96,7 @@ export class SimManager {
         clock,
         random: seededRandom(random.below(2 ** 31)),
         logger: silentLogger,
+        faults: new Faults({ clock, logger: silentLogger }),
         credentials: new RotatingCredentials({ ca: '', certificate: '', privateKey: TICKET_KEY }),
         managers: this.#caller(),
         relay: this.#relay(),

@@ -15,7 +15,7 @@ const RETRY = { afterMs: 15_000, share: 0.05 }
 
 /** List these parts after all others that register spare data, or protect it at their start. */
 export function watchShortages(
-  components: Pick<Basics, 'clock' | 'logger'>,
+  components: Pick<Basics, 'clock' | 'logger' | 'faults'>,
   collection: DiskCollection,
 ): readonly NodePart[] {
   const failed = 'cannot measure the disk; retrying'

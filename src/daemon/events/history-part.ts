@@ -28,7 +28,10 @@ interface HistoryNeeds {
   readonly historyStore: ManagerHistoryStore
 }
 
-export function createHistoryPart({ clock, logger }: Basics, { control, swarm, historyStore }: HistoryNeeds): NodePart {
+export function createHistoryPart(
+  { clock, logger, faults }: Basics,
+  { control, swarm, historyStore }: HistoryNeeds,
+): NodePart {
   const stopping = new AbortController()
   const readLastLines = async (taskId: string): Promise<readonly string[]> => {
     const sinceMs = clock.wallMs() - MAX_LINE_AGE_MS
@@ -45,7 +48,7 @@ export function createHistoryPart({ clock, logger }: Basics, { control, swarm, h
   }
   const writer = new HistoryWriter({ clock, historyStore, readLastLines })
   const loop = queryLoop(
-    { clock, logger, swarm },
+    { clock, logger, faults, swarm },
     {
       name: 'history',
       watch: (signal) => control.watchHappenings({}, signal),

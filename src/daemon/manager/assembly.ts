@@ -2,6 +2,7 @@
 import path from 'node:path'
 import type { Clock } from '../../shared/base/clock.ts'
 import { dataLoss } from '../../shared/base/errors.ts'
+import type { Faults } from '../../shared/base/faults.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import type { Random } from '../../shared/base/random.ts'
 import { fetchCertificateStatus, isValidAt, RenewalLoop } from '../../manager/ca/index.ts'
@@ -25,6 +26,7 @@ interface AssemblyParts {
   readonly clock: Clock
   readonly random: Random
   readonly logger: Logger
+  readonly faults: Faults
   readonly configuration: ManagerConfiguration
   readonly secrets: ManagerSecrets
   readonly heap: HeapGrowth
@@ -47,7 +49,7 @@ export function assemble(
   events: { onFatal(error: Error): void; onRemoved(): void },
   forceNewCluster: boolean,
 ): RunningManager {
-  const { clock, random, logger, configuration } = parts
+  const { clock, random, logger, faults, configuration } = parts
   const { credentials, identity } = parts.secrets
   if (!credentials || !identity)
     throw dataLoss('certificate-missing', 'this manager has no certificate: leave the swarm and join again')
@@ -60,7 +62,7 @@ export function assemble(
     return parts.createRaft(settings, parts.heap.restoringFast(machine), raftEvents)
   }
   const manager = createManager(
-    { clock, random, logger, credentials, managers: callers, relay, createRaft, events },
+    { clock, random, logger, faults, credentials, managers: callers, relay, createRaft, events },
     {
       nodeId,
       clusterId,
@@ -83,7 +85,7 @@ export function assemble(
 }
 
 function createControlServer(
-  { clock, logger, configuration: { listen } }: AssemblyParts,
+  { clock, logger, faults, configuration: { listen } }: AssemblyParts,
   manager: Manager,
   credentials: RotatingCredentials,
   clusterId: string,
@@ -93,6 +95,7 @@ function createControlServer(
       credentials,
       clock,
       logger,
+      faults,
       leaderProxy: manager.leaderProxy,
       services: [manager.control, ...manager.services],
       isRemoved: (nodeId) => manager.isRemoved(nodeId),

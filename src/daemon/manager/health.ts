@@ -2,8 +2,7 @@
 import type { FaultReport } from '../../../proto/gen/status.ts'
 import type { Clock } from '../../shared/base/clock.ts'
 import { ignoreFailedRequest } from '../../shared/base/errors.ts'
-import { faultsOf, type Faults } from '../../shared/base/faults.ts'
-import type { Logger } from '../../shared/base/logger.ts'
+import type { Faults } from '../../shared/base/faults.ts'
 import type { Crash } from '../process/crash-note.ts'
 
 /** After a process has run this long, the end of the one before no longer explains a failed request. */
@@ -19,11 +18,11 @@ export class ManagerHealth {
   #lastCrash: { readonly text: string; untilMs: number } | undefined
 
   constructor(
-    components: { readonly clock: Clock; readonly logger: Logger },
+    components: { readonly clock: Clock; readonly faults: Faults },
     fetchFaults: () => Promise<readonly FaultReport[]>,
   ) {
     this.#clock = components.clock
-    this.#faults = faultsOf(components)
+    this.#faults = components.faults
     this.#fetchFaults = fetchFaults
   }
 

@@ -16,6 +16,7 @@ import {
   unavailable,
 } from '../../shared/base/errors.ts'
 import { FEATURE_LEVEL } from '../../shared/base/feature-level.ts'
+import type { Faults } from '../../shared/base/faults.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import type { Random } from '../../shared/base/random.ts'
 import { ReconcileLoop } from '../../shared/base/reconcile-loop.ts'
@@ -50,6 +51,7 @@ export interface HostComponents {
   readonly clock: Clock
   readonly random: Random
   readonly logger: Logger
+  readonly faults: Faults
   readonly board: StateBoard
   readonly localServer: LocalServer
   createRaft(settings: RaftSettings, machine: StateMachine, events: RaftEvents): RaftNode

@@ -16,7 +16,7 @@ import { LocalManagerService } from '../../../proto/gen/local.ts'
 import { logBestEffortTo } from '../../shared/base/best-effort.ts'
 import { systemClock } from '../../shared/base/clock.ts'
 import { messageOf } from '../../shared/base/errors.ts'
-import { Faults, withFaults } from '../../shared/base/faults.ts'
+import { Faults } from '../../shared/base/faults.ts'
 import { systemRandom } from '../../shared/base/ids.ts'
 import { allowSlowHandshakes } from '../../shared/base/internet.ts'
 import { createLogger, type Logger } from '../../shared/base/logger.ts'
@@ -101,20 +101,21 @@ function exitWithError({ pidFile }: ManagerConfiguration, logger: Logger, error:
 async function serve(configuration: ManagerConfiguration, logger: Logger, forceNewCluster: boolean): Promise<void> {
   const clockFile = path.join(path.dirname(configuration.stateDir), 'manager-clock.json')
   const checked = new CheckedClock({ clock: systemClock(), logger }, clockFile)
-  const faults = new Faults({ clock: checked.clock, logger })
-  const clock = withFaults(checked.clock, faults)
+  const { clock } = checked
+  const faults = new Faults({ clock, logger })
   checked.start()
   const board = new StateBoard()
   board.update({ program: managerProgramDigest() })
   mkdirSync(path.dirname(configuration.socketPath), { recursive: true })
   writeFileSync(configuration.pidFile, JSON.stringify(identify(process.pid)))
-  const localServer = new LocalServer({ logger }, { socketPath: configuration.socketPath })
+  const localServer = new LocalServer({ logger, faults }, { socketPath: configuration.socketPath })
   const fatal = (error: Error): void => exitWithError(configuration, logger, error)
   const host = new ManagerHost(
     {
       clock,
       random: systemRandom,
       logger,
+      faults,
       board,
       localServer,
       onFatal: fatal,

@@ -14,7 +14,7 @@ import { bestEffortSync } from '../../shared/base/best-effort.ts'
 import { endsWithin, sleep, sleepUnlessAborted, type Clock } from '../../shared/base/clock.ts'
 import { ignoreFailedRequest, messageOf, unavailable } from '../../shared/base/errors.ts'
 import { watchDirectory } from '../../shared/base/directory-watch.ts'
-import { faultsOf } from '../../shared/base/faults.ts'
+import type { Faults } from '../../shared/base/faults.ts'
 import { whenSettled } from '../../shared/base/lifecycle.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import {
@@ -59,6 +59,7 @@ const LEAVE_TIMEOUT_MS = 8_000
 export interface SupervisorComponents {
   readonly clock: Clock
   readonly logger: Logger
+  readonly faults: Faults
 }
 
 export interface SupervisorOptions {
@@ -387,7 +388,7 @@ export class ManagerSupervisor {
     if (state) this.#failure = ''
     if (this.#state === state) return
     this.#state = state
-    faultsOf(this.#components).notify('listeners of the manager state', this.#listeners, state)
+    this.#components.faults.notify('listeners of the manager state', this.#listeners, state)
     if (state) this.#waiters.notify(state)
   }
 }

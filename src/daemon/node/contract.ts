@@ -1,5 +1,6 @@
 /** Types of `SwarmNode` (swarm.ts). */
 import type { Clock } from '../../shared/base/clock.ts'
+import type { Faults } from '../../shared/base/faults.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import type { Random } from '../../shared/base/random.ts'
 import type { ManagerState } from '../../../proto/gen/local.ts'
@@ -47,6 +48,7 @@ export interface SwarmComponents {
   readonly clock: Clock
   readonly random: Random
   readonly logger: Logger
+  readonly faults: Faults
 }
 
 export interface SwarmOptions {

@@ -8,6 +8,7 @@
 import type { Clock } from '../../shared/base/clock.ts'
 import { unavailable } from '../../shared/base/errors.ts'
 import { whenSettled, type SerialQueue } from '../../shared/base/lifecycle.ts'
+import type { Faults } from '../../shared/base/faults.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import type { Random } from '../../shared/base/random.ts'
 import { LocalManagerService, ManagerPhase } from '../../../proto/gen/local.ts'
@@ -43,6 +44,7 @@ export interface MembershipLoopComponents {
   readonly clock: Clock
   readonly random: Random
   readonly logger: Logger
+  readonly faults: Faults
   readonly membership: NodeIdentityStore
   readonly supervisor: Pick<ManagerSupervisor, 'running' | 'state' | 'onState' | 'start' | 'stop' | 'call'>
   readonly addresses: Pick<AddressWatch, 'hasMoved' | 'findTwin' | 'now' | 'isOwn'>

@@ -1,5 +1,6 @@
 /** Runs work in the essaimd of the leader. Work that needs only the store is a loop of the manager (`RoundLoop`). */
 import type { Clock } from '../../shared/base/clock.ts'
+import type { Faults } from '../../shared/base/faults.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import { ReconcileLoop, type ReconcileLoopOptions } from '../../shared/base/reconcile-loop.ts'
 import type { SwarmNode } from './swarm.ts'
@@ -17,7 +18,7 @@ export class TermLoop {
   #term: AbortController | undefined
 
   constructor(
-    parts: { readonly clock: Clock; readonly logger: Logger },
+    parts: { readonly clock: Clock; readonly logger: Logger; readonly faults: Faults },
     swarm: Swarm,
     options: Required<ReconcileLoopOptions>,
   ) {

@@ -9,6 +9,7 @@ import type { ControlClient } from '../../api/control-client.ts'
 import type { Clock } from '../../shared/base/clock.ts'
 import { hasCode, ignoreFailedRequest, messageOf, unavailable } from '../../shared/base/errors.ts'
 import { untilAborted } from '../../shared/base/lifecycle.ts'
+import type { Faults } from '../../shared/base/faults.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import { ReconcileLoop } from '../../shared/base/reconcile-loop.ts'
 import type { GlobalDrivers, GlobalNetwork } from '../../engine/plugins/index.ts'
@@ -16,6 +17,7 @@ import type { GlobalDrivers, GlobalNetwork } from '../../engine/plugins/index.ts
 export interface GlobalNetworksComponents {
   readonly clock: Clock
   readonly logger: Logger
+  readonly faults: Faults
   readonly control: Pick<ControlClient, 'listNetworks' | 'reportNetworkDriver'>
   readonly drivers: GlobalDrivers
   /** Returns undefined while this node has no running manager. */

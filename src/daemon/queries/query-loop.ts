@@ -1,6 +1,7 @@
 /** Responds to the queries of this node's manager (`src/manager/rpc/queries.ts`). */
 import type { Clock } from '../../shared/base/clock.ts'
 import { messageOf } from '../../shared/base/errors.ts'
+import type { Faults } from '../../shared/base/faults.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import { ReconcileLoop } from '../../shared/base/reconcile-loop.ts'
 import type { SwarmNode } from '../node/swarm.ts'
@@ -8,6 +9,7 @@ import type { SwarmNode } from '../node/swarm.ts'
 export interface QueryLoopComponents {
   readonly clock: Clock
   readonly logger: Logger
+  readonly faults: Faults
   readonly swarm: Pick<SwarmNode, 'untilManagerRuns'>
 }
 

@@ -52,7 +52,7 @@ async function follow(basics: Basics, needs: GitNeeds, signal: AbortSignal): Pro
   }
 }
 
-async function load({ clock, logger, configuration }: Basics, needs: GitNeeds): Promise<Followers> {
+async function load({ clock, logger, faults, configuration }: Basics, needs: GitNeeds): Promise<Followers> {
   const { Followers } = await import('../../stacks/git/index.ts')
   return await Followers.create({
     clock,
@@ -60,6 +60,7 @@ async function load({ clock, logger, configuration }: Basics, needs: GitNeeds): 
     upload: needs.upload,
     withRoom: needs.withRoom,
     logger: logger.child({ part: 'git' }),
+    faults,
     directory: join(configuration.dataRoot, 'git'),
     program: programFile('git-job.js', '../stacks/git/project/process.ts'),
     roomBytes: () => roomOn(configuration.dataRoot),

@@ -34,12 +34,18 @@ interface ApiNeeds extends Omit<
 }
 
 export function createApi(basics: Basics, needs: ApiNeeds): NodePart {
-  const { configuration, logger } = basics
+  const { configuration, logger, faults } = basics
   const { machine, features, control, historyStore, plugins } = needs
   const parts = toRouteParts(basics, needs, () => collectWarnings([...features, users]))
   const createServer = (connections = API_LIMITS.connections): ApiServer =>
     createApiServer(
-      { routes, authorization: plugins.authorization, observe: users.observe, logger: logger.child({ part: 'api' }) },
+      {
+        routes,
+        authorization: plugins.authorization,
+        observe: users.observe,
+        logger: logger.child({ part: 'api' }),
+        faults,
+      },
       { version: machine.version.product, experimental: configuration.experimental, limits: { connections } },
     )
   const filtersItself = (route: ApiRoute): boolean => ofFeatures.includes(route)

@@ -11,12 +11,14 @@ import type { ControlClient } from '../../api/control-client.ts'
 import type { Clock } from '../../shared/base/clock.ts'
 import { messageOf } from '../../shared/base/errors.ts'
 import { untilAborted } from '../../shared/base/lifecycle.ts'
+import type { Faults } from '../../shared/base/faults.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import { ReconcileLoop } from '../../shared/base/reconcile-loop.ts'
 
 export interface DirectoryNeeds {
   readonly clock: Clock
   readonly logger: Logger
+  readonly faults: Faults
   readonly control: Pick<ControlClient, 'watch' | 'getAccess'>
   isManager(): boolean
   onChange(): void

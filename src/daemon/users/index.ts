@@ -24,11 +24,11 @@ export function createUsers(
   basics: Basics,
   needs: UserNeeds,
 ): NodePart & { readonly observe: RequestObserver; readonly audit: AuditLog } {
-  const { clock } = basics
+  const { clock, faults } = basics
   const { parts, control, historyStore } = needs
   const logger = basics.logger.child({ part: 'users' })
   const isManager = (): boolean => parts.swarm.status().manager
-  const directory = new UserDirectory({ clock, logger, control, isManager, onChange: () => listening.kick() })
+  const directory = new UserDirectory({ clock, logger, faults, control, isManager, onChange: () => listening.kick() })
   const audit = new AuditLog({ clock, control, historyStore, isEnabled: () => directory.settings !== undefined })
   let entrances: Entrances | undefined
   const rounds = new SerialQueue()
@@ -43,7 +43,7 @@ export function createUsers(
     return rounds.run(round)
   }
   const listening = new ReconcileLoop(
-    { clock, logger },
+    { clock, logger, faults },
     { part: 'port for users', failed: 'cannot serve the API to users', periodMs: ADDRESS_CHECK_MS, round: reconcile },
   )
   const settle = async (): Promise<string> => {

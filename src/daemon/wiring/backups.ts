@@ -42,7 +42,7 @@ const CALLS = [
 const STREAMS = ['backup.repository', 'backup.restore-stream', 'backup.export-volumes', 'backup.export-image'] as const
 
 export function createBackupPart(basics: Basics, needs: BackupNeeds): NodePart {
-  const { clock, configuration } = basics
+  const { clock, configuration, faults } = basics
   const { control, peers, swarm, volumes } = needs
   const logger = basics.logger.child({ part: 'backups' })
   const workspace = new Workspace(join(configuration.dataRoot, 'backup'))
@@ -62,7 +62,7 @@ export function createBackupPart(basics: Basics, needs: BackupNeeds): NodePart {
     swarm.status().manager ? control.peekBackups({}, signal).catch(ignoreFailedRequest) : undefined
   let timer: Timer | undefined
   const loop = new ReconcileLoop(
-    { clock, logger },
+    { clock, logger, faults },
     { part: 'scheduling of backups', failed: 'cannot start the backups that are due', periodMs: IDLE_PERIOD_MS, round },
   )
   async function round(signal: AbortSignal): Promise<void> {

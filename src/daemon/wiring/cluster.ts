@@ -97,12 +97,12 @@ export function createProxy(
 }
 
 export function createSwarm(
-  { configuration, clock, logger }: Basics,
+  { configuration, clock, logger, faults }: Basics,
   needs: Pick<ConstructorParameters<typeof SwarmNode>[0], 'findsTwin' | 'settled'>,
 ): SwarmNode {
   const { dataRoot, execRoot, logLevel, defaultAdvertiseAddress, electionTimeoutMs } = configuration
   return new SwarmNode(
-    { ...needs, clock, random: systemRandom, logger: logger.child({ part: 'swarm' }) },
+    { ...needs, clock, random: systemRandom, logger: logger.child({ part: 'swarm' }), faults },
     {
       dataRoot,
       execRoot,
@@ -123,18 +123,18 @@ export function createControl({ clock }: Basics, { swarm }: { swarm: SwarmNode }
 }
 
 export function createPeers(
-  { configuration, clock, logger }: Basics,
+  { configuration, clock, logger, faults }: Basics,
   { node, control }: { node: NodeAccess; control: ControlClient },
 ): PeerLayer {
   const membership = { ...storeMembership(control), assigned: (nodeId: string) => node.worker()?.peer(nodeId) }
   return new PeerLayer(
-    { clock, logger: logger.child({ part: 'peer' }), membership, hasAddress },
+    { clock, logger: logger.child({ part: 'peer' }), faults, membership, hasAddress },
     { port: configuration.nodePort },
   )
 }
 
 export function createHistoryStore(
-  { configuration, clock, logger }: Basics,
+  { configuration, clock, logger, faults }: Basics,
   { swarm, peers }: { swarm: SwarmNode; peers: PeerLayer },
 ): ManagerHistoryStore {
   return new ManagerHistoryStore(
@@ -142,6 +142,7 @@ export function createHistoryStore(
       clock,
       peers,
       logger: logger.child({ part: 'history' }),
+      faults,
       manager: () => (swarm.status().manager ? swarm.identity() : undefined),
     },
     {
@@ -160,7 +161,7 @@ interface NodeRoutesNeeds {
   readonly proxy: HttpProxy
 }
 
-export function createNodeRoutes({ clock, logger }: Basics, needs: NodeRoutesNeeds): NodePart {
+export function createNodeRoutes({ clock, logger, faults }: Basics, needs: NodeRoutesNeeds): NodePart {
   const { machine, node, peers, images, engine, proxy } = needs
   const routes = [
     ...servedToManagers(ownContainerRoutes(engine, clock, node.worker), engine),
@@ -174,7 +175,10 @@ export function createNodeRoutes({ clock, logger }: Basics, needs: NodeRoutesNee
     logger: logger.child({ part: 'blobs' }),
     identity: node.identity,
     api: () =>
-      createApiServer({ routes, logger: logger.child({ part: 'managers' }) }, { version: machine.version.product }),
+      createApiServer(
+        { routes, logger: logger.child({ part: 'managers' }), faults },
+        { version: machine.version.product },
+      ),
   })
 }
 
@@ -332,35 +336,35 @@ export function createMetrics(
 }
 
 export function createGlobalNetworks(
-  { clock, logger }: Basics,
+  { clock, logger, faults }: Basics,
   { control, plugins, swarm }: { control: ControlClient; plugins: NodePlugins; swarm: SwarmNode },
 ): ReconcileLoop {
   const isLeader = (): boolean | undefined => (swarm.status().manager ? swarm.status().managerState?.leader : undefined)
-  const loop = globalNetworks({ clock, logger, control, drivers: plugins.globalDrivers, isLeader })
+  const loop = globalNetworks({ clock, logger, faults, control, drivers: plugins.globalDrivers, isLeader })
   swarm.onManagerState(() => loop.kick())
   return loop
 }
 
 export function createTagQueryLoop(
-  { clock, logger }: Basics,
+  { clock, logger, faults }: Basics,
   { control, images, swarm }: { control: ControlClient; images: NodeImages; swarm: SwarmNode },
 ): ReconcileLoop {
-  return tagQueryLoop({ clock, logger, control, images, swarm })
+  return tagQueryLoop({ clock, logger, faults, control, images, swarm })
 }
 
 export function createPageQueryLoop(
-  { clock, logger }: Basics,
+  { clock, logger, faults }: Basics,
   { control, proxy, swarm }: { control: ControlClient; proxy: HttpProxy; swarm: SwarmNode },
 ): ReconcileLoop {
-  return pageQueryLoop({ clock, logger, control, proxy, swarm })
+  return pageQueryLoop({ clock, logger, faults, control, proxy, swarm })
 }
 
 export function createIpamQueryLoop(
-  { clock, logger }: Basics,
+  { clock, logger, faults }: Basics,
   { control, plugins, swarm }: { control: ControlClient; plugins: NodePlugins; swarm: SwarmNode },
 ): ReconcileLoop {
   return queryLoop(
-    { clock, logger, swarm },
+    { clock, logger, faults, swarm },
     {
       name: 'IPAM queries',
       watch: (signal) => control.watchIpamQueries({}, signal),

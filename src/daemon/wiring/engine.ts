@@ -42,6 +42,7 @@ export function createPlugins(
     clock: basics.clock,
     bus: needs.bus,
     logger: basics.logger.child({ part: 'plugins' }),
+    faults: basics.faults,
     registry: registryOptions(basics),
     host: () => needs.engine().host(join(execRoot, 'plugins', 'runtime')),
     volumes: needs.volumes,
@@ -51,11 +52,15 @@ export function createPlugins(
   })
 }
 
-export function createVolumes({ configuration, clock, logger }: Basics, needs: { plugins: NodePlugins }): Volumes {
+export function createVolumes(
+  { configuration, clock, logger, faults }: Basics,
+  needs: { plugins: NodePlugins },
+): Volumes {
   return new Volumes({
     dataRoot: configuration.dataRoot,
     clock,
     logger: logger.child({ part: 'volumes' }),
+    faults,
     plugins: volumePlugins(needs.plugins.catalog),
   })
 }
@@ -75,7 +80,7 @@ export function createPlane(
     ...networkSettings(configuration),
   })
   return withNetworkPlugins(
-    { plane, clock, logger: logger.child({ part: 'plugins' }), catalog: () => needs.plugins.catalog },
+    { plane, clock, logger: logger.child({ part: 'plugins' }), faults, catalog: () => needs.plugins.catalog },
     join(dataRoot, 'network-plugins'),
   )
 }
@@ -88,6 +93,7 @@ export function createImageStores(
     dataRoot: basics.configuration.dataRoot,
     clock: basics.clock,
     logger: basics.logger.child({ part: 'images' }),
+    faults: basics.faults,
     usersOf,
     registry: registryOptions(basics),
     trustedRoot: basics.configuration.sigstoreTrustedRoot,
@@ -108,7 +114,7 @@ interface EngineNeeds extends Pick<ImageStores, 'images' | 'snapshots'> {
 }
 
 export function createEngine(basics: Basics, { machine, attachments, ...needs }: EngineNeeds): ContainerEngine {
-  const { configuration, clock, logger } = basics
+  const { configuration, clock, logger, faults } = basics
   return createContainerEngine({
     ...needs,
     dataRoot: configuration.dataRoot,
@@ -117,6 +123,7 @@ export function createEngine(basics: Basics, { machine, attachments, ...needs }:
     remappedIds: findRemappedIds(configuration),
     clock,
     logger: logger.child({ part: 'engine' }),
+    faults,
     runtimes: Object.fromEntries(machine.runtimes),
     ...engineSettings(configuration),
     apparmor: machine.hostInfo.apparmor,

@@ -44,13 +44,13 @@ function toSpareLogs(archive: LogArchive): SpareData {
 }
 
 export function createLogPart(
-  { clock, configuration, logger }: Basics,
+  { clock, configuration, logger, faults }: Basics,
   { control, peers, engine, collection }: LogNeeds,
 ): LogPart {
   const jobs = new LogJobs(programFile('log-job.js', '../monitoring/history/logs/process.ts'))
   const directory = join(configuration.dataRoot, 'log-archive')
   const archive = new LogArchive(
-    { clock, jobs, logger: logger.child({ part: 'log-archive' }) },
+    { clock, jobs, logger: logger.child({ part: 'log-archive' }), faults },
     { directory, maxBytes: configuration.logArchiveBytes, maxAgeMs: configuration.logArchiveDays * DAY_MS },
   )
   collection.register('history', toSpareLogs(archive))

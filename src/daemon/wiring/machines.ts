@@ -30,7 +30,7 @@ const IDLE_PERIOD_MS = 30_000
 const accept = (context: StreamContext) => context.accept().setMaxListeners(20)
 
 export function createMachinesPart(
-  { clock, logger }: Basics,
+  { clock, logger, faults }: Basics,
   { control, peers, swarm, proxy, engine, probeStart }: MachineNeeds,
 ): NodePart {
   const stopping = new AbortController()
@@ -47,7 +47,7 @@ export function createMachinesPart(
   const nodeId = (): string => swarm.identity()?.nodeId ?? ''
   const leaderId = (): string => swarm.status().managerState?.leaderNodeId ?? ''
   const failed = 'cannot continue the upgrade or reboot'
-  const loop = new TermLoop({ clock, logger }, swarm, {
+  const loop = new TermLoop({ clock, logger, faults }, swarm, {
     part: 'steps of upgrades and reboots',
     failed,
     periodMs: IDLE_PERIOD_MS,

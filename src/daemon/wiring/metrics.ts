@@ -71,7 +71,7 @@ export function createUsagePart(basics: Basics, needs: UsageNeeds): UsagePart {
 }
 
 function createRecorder(
-  { configuration: { dataRoot }, clock, logger }: Basics,
+  { configuration: { dataRoot }, clock, logger, faults }: Basics,
   { peers, swarm, engine, disk }: UsageNeeds,
   samples: NodeSamples,
   runners: () => Iterable<TaskRunner>,
@@ -84,6 +84,7 @@ function createRecorder(
       clock,
       peers,
       logger: logger.child({ part: 'usage' }),
+      faults,
       node() {
         const nodeId = swarm.identity()?.nodeId
         return nodeId === undefined ? undefined : { nodeId, isManager: swarm.status().manager }

@@ -58,14 +58,14 @@ interface ReleaseImagesPart extends NodePart {
 }
 
 export function createReleaseImagesPart(basics: Basics, needs: ReleaseImageNeeds): ReleaseImagesPart {
-  const { clock, configuration } = basics
+  const { clock, configuration, faults } = basics
   const { control, peers, swarm, images, plane, collection } = needs
   const { dataRoot } = configuration
   const logger = basics.logger.child({ part: 'builds' })
   const networkChanges = new SerialQueue()
   const components: ImageComponents = {
     ...needs,
-    ...{ clock, logger, dataRoot },
+    ...{ clock, logger, faults, dataRoot },
     names: createImageNames(images, otherNodes({ peers, swarm, clock })),
     nodeId: () => swarm.identity()?.nodeId ?? '',
     blobSources: createBlobSources(peers, clock),
@@ -133,9 +133,9 @@ function serveCalls(peers: PeerLayer, load: Load): void {
 }
 
 /** Returns the loops that run the coordinator and the keeper while this node is the leader. */
-function createLoops({ clock, logger, control }: ImageComponents, swarm: SwarmNode, load: Load) {
+function createLoops({ clock, logger, faults, control }: ImageComponents, swarm: SwarmNode, load: Load) {
   const createLoop = (periodMs: number, run: (signal: AbortSignal) => Promise<void>): TermLoop =>
-    new TermLoop({ clock, logger }, swarm, {
+    new TermLoop({ clock, logger, faults }, swarm, {
       part: 'work on the images of releases',
       failed: 'cannot work on the images of releases',
       periodMs,

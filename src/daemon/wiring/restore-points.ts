@@ -19,12 +19,13 @@ interface Needs {
 }
 
 export function createRestorePoints(basics: Basics, needs: Needs): NodePart & { readonly points: RestorePoints } {
-  const { clock, logger } = basics
+  const { clock, logger, faults } = basics
   const { node, engine, volumes, replicator, collection } = needs
   let worker: FeatureContext | undefined
   const points = new RestorePoints({
     clock,
     logger: logger.child({ part: 'restore-points' }),
+    faults,
     engine,
     volumes,
     disk: volumes.cluster,

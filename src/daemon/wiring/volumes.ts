@@ -133,7 +133,7 @@ export async function expireMovedCopies(
  * Sends and receives the files of volumes that move. List it after the parts that move some volumes in a faster way.
  */
 export function createVolumeMoves(
-  { clock, logger }: Basics,
+  { clock, logger, faults }: Basics,
   { peers, volumes, collection, makeRoom }: MoveNeeds,
 ): NodePart {
   let worker: FeatureContext | undefined
@@ -148,7 +148,7 @@ export function createVolumeMoves(
   serveMoves(components)
   collection.register('caches', { deleteOne: () => deleteMovedCopy(volumes) }, 'disk')
   const purging = new ReconcileLoop(
-    { clock, logger },
+    { clock, logger, faults },
     {
       part: 'deletion of moved volumes',
       failed: 'cannot delete the old copies of moved volumes; retrying',

@@ -2,6 +2,7 @@
 import type { Volume } from '../../../proto/gen/objects.ts'
 import type { PointReport } from '../../../proto/gen/volumes.ts'
 import type { ClusterDisk, KeptDisk } from '../../runtime/volume/index.ts'
+import type { Faults } from '../../shared/base/faults.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import type { DiskCleanup } from '../../shared/disk/contract.ts'
 import type { CaptureComponents } from '../backup/capture.ts'
@@ -9,6 +10,7 @@ import type { PointSnapshots } from '../replication/index.ts'
 
 export interface PointComponents extends Pick<CaptureComponents, 'clock' | 'engine' | 'volumes'> {
   readonly logger: Logger
+  readonly faults: Faults
   readonly disk: Pick<ClusterDisk, 'find' | 'live' | 'onChange'>
   readonly kept: KeptDisk
   readonly snapshots: PointSnapshots

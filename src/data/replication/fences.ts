@@ -4,7 +4,6 @@
  */
 import { Bulkhead } from '../../shared/base/bulkhead.ts'
 import { failedPrecondition, messageOf } from '../../shared/base/errors.ts'
-import { isBug } from '../../shared/base/faults.ts'
 import { newLocalId } from '../../shared/base/ids.ts'
 import { SerialQueue } from '../../shared/base/lifecycle.ts'
 import type { FenceChange } from '../../overlay/contract.ts'
@@ -65,11 +64,10 @@ export class Fences {
   enforce(): Promise<void> {
     this.#waiting ??= this.#passes.run(async () => {
       this.#waiting = undefined
-      await this.#pass().catch((error: unknown) => {
-        const { faults, logger } = this.#components
-        if (isBug(error)) faults.record({ part: PART }, error)
-        else logger.warn({ error: messageOf(error) }, 'cannot give leases to the kernel')
-      })
+      const { faults, logger } = this.#components
+      await faults
+        .attempt({ part: PART }, () => this.#pass())
+        .catch((error: unknown) => logger.warn({ error: messageOf(error) }, 'cannot give leases to the kernel'))
     })
     return this.#waiting
   }
@@ -117,7 +115,6 @@ export class Fences {
       holding.fenceProblem = escapes ? ESCAPES_FENCE : (fences.find(({ refusal }) => refusal)?.refusal ?? '')
       if (!escapes && fences.every(({ untilMs }) => untilMs <= deadlineMs)) member.markEnforced(version)
     }
-    this.#components.faults.clear({ part: PART })
   }
 
   /** Returns nothing if the node lacks the volume's data. */

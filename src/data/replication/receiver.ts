@@ -8,7 +8,6 @@ import {
   resourceExhausted,
   EssaimError,
 } from '../../shared/base/errors.ts'
-import { isBug } from '../../shared/base/faults.ts'
 import { KeyedQueue, whenSettled } from '../../shared/base/lifecycle.ts'
 import type { StreamContext, RequestOf } from '../../shared/peer/index.ts'
 import type { ReplicationComponents } from './contract.ts'
@@ -63,27 +62,15 @@ export class Receiver {
       if (old.length > 0) this.#inBackground(volumeId, () => snapshots.delete(volumeId, old))
       return () => ({ ...reply(), snapshots: snapshots.list(volumeId).filter((name) => !old.includes(name)) })
     }
-    const replies = requests.map((request) => this.#attempt(request.volumeId, () => prepare(request)))
+    // A bug costs only its volume the promise. The owner asks again with each renewal.
+    const attempt = <T>(id: string, work: () => T): T | undefined =>
+      this.#components.faults.attemptForPeer({ part: 'promise of a replica', object: toFaultObject({ id }) }, work)
+    const replies = requests.map((request) => attempt(request.volumeId, () => prepare(request)))
     await holdings.save()
     return requests.map(({ volumeId }, index) => {
       const reply = replies[index]
-      return (reply && this.#attempt(volumeId, reply)) ?? null
+      return (reply && attempt(volumeId, reply)) ?? null
     })
-  }
-
-  /** A bug costs only this volume its promise. The owner asks again with each renewal. */
-  #attempt<T>(id: string, work: () => T): T | undefined {
-    const { faults } = this.#components
-    const site = { part: 'promise of a replica', object: toFaultObject({ id }) }
-    try {
-      const result = work()
-      faults.clear(site)
-      return result
-    } catch (error) {
-      if (!isBug(error)) throw error
-      faults.note(site, error)
-      return undefined
-    }
   }
 
   /**

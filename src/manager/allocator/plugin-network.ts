@@ -54,12 +54,16 @@ export class PluginNetwork {
     this.#network = network
     this.#pools = new PluginPools(components, network)
     this.#hasPools = isAllocated(network)
-    this.#loop = new ReconcileLoop(components, {
-      part: 'calls of IPAM plugins',
-      failed: 'a call of an IPAM plugin has failed; retrying',
-      periodMs: PERIOD_MS,
-      round: (signal) => this.#round(signal),
-    })
+    const { store, clock, logger } = components
+    this.#loop = new ReconcileLoop(
+      { clock, logger, faults: store.faults },
+      {
+        part: 'calls of IPAM plugins',
+        failed: 'a call of an IPAM plugin has failed; retrying',
+        periodMs: PERIOD_MS,
+        round: (signal) => this.#round(signal),
+      },
+    )
     this.#loop.kick()
   }
 

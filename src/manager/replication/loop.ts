@@ -23,8 +23,6 @@ import { listVolumeNeeds, ReplicaNeeds } from './needs.ts'
 
 /** While an owner is silent, its volumes are reviewed at this interval. Otherwise its renewals cause the reviews. */
 const SILENT_ROUND_MS = 500
-/** Nodes renew much more often than this. So a fault that has not recurred within this time has ended. */
-const RENEWAL_FAULT_MS = 30_000
 
 export interface ReplicationLoopComponents {
   readonly store: Store
@@ -118,15 +116,15 @@ export class ReplicationLoop extends RoundLoop {
     const { role, term } = raft.status()
     if (role !== 'leader' || term !== reign.term || reign !== this.#reign) throw notLeader()
     const renewals = findVolumes().flatMap(
-      (volume) => this.#noting(volume.id, () => toRenewal(reign, requestedLeases, volume, nodeId)) ?? [],
+      (volume) => this.#attempt(volume.id, () => toRenewal(reign, requestedLeases, volume, nodeId)) ?? [],
     )
     const copied = findVolumes().filter(({ replication }) => replication && listReceivers(replication).includes(nodeId))
     const needed = copied.flatMap(
-      (volume) => this.#noting(volume.id, () => store.view((view) => listVolumeNeeds(view, volume))) ?? [],
+      (volume) => this.#attempt(volume.id, () => store.view((view) => listVolumeNeeds(view, volume))) ?? [],
     )
     const find = (id: string): Volume | undefined => store.view((view) => view.get('volume', id))
     const obsolete = request.held.flatMap(
-      (id) => this.#noting(id, () => findObsoleteHoldings([id], find, nodeId, recoveredAtMs)) ?? [],
+      (id) => this.#attempt(id, () => findObsoleteHoldings([id], find, nodeId, recoveredAtMs)) ?? [],
     )
     const dropped = obsolete.flatMap((each) => each.dropped)
     const unknown = obsolete.flatMap((each) => each.unknown)
@@ -139,9 +137,9 @@ export class ReplicationLoop extends RoundLoop {
     const find = (id: string): Replication | undefined => findRecord(store.view((view) => view.get('volume', id)))
     const hear = (reports: Partial<RenewRequest>): RequestedLeases =>
       arbiter.hear(nodeId, { ...request, owned: [], copies: [], ...reports }, find, clock.monotonicMs())
-    for (const report of request.copies) this.#noting(report.volumeId, () => hear({ copies: [report] }))
+    for (const report of request.copies) this.#attempt(report.volumeId, () => hear({ copies: [report] }))
     return new Map(
-      request.owned.flatMap((report) => [...(this.#noting(report.volumeId, () => hear({ owned: [report] })) ?? [])]),
+      request.owned.flatMap((report) => [...(this.#attempt(report.volumeId, () => hear({ owned: [report] })) ?? [])]),
     )
   }
 
@@ -149,14 +147,9 @@ export class ReplicationLoop extends RoundLoop {
    * Runs a part of a renewal for one volume. Returns undefined if it throws, so that the response says nothing about
    * the volume. The node's next request repeats the work.
    */
-  #noting<T>(volumeId: string, work: () => T): T | undefined {
-    try {
-      return work()
-    } catch (error) {
-      const site = { part: 'renewal of leases', object: { type: 'volume', id: volumeId } } as const
-      this.#components.store.faults.note(site, error, RENEWAL_FAULT_MS)
-      return undefined
-    }
+  #attempt<T>(volumeId: string, work: () => T): T | undefined {
+    const site = { part: 'renewal of leases', object: { type: 'volume', id: volumeId } } as const
+    return this.#components.store.faults.attemptForPeer(site, work)
   }
 
   /**

@@ -11,6 +11,7 @@ import type {
   UntypedHandleCall,
 } from '@grpc/grpc-js'
 import { EssaimError, messageOf } from '../../shared/base/errors.ts'
+import { findBug, type Faults } from '../../shared/base/faults.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import { ALLOW_STALE_KEY, onlyReads, refusal, ruleOf } from '../../shared/peer/authorisation.ts'
 import type {
@@ -38,6 +39,7 @@ export interface IncomingCall {
 /** What a server needs for a call that it has authorised. */
 export interface ServingComponents {
   readonly logger: Logger
+  readonly faults: Faults
   readonly openChanges: OpenChanges
   /** Returns true if a refusal may be logged now. `about` identifies the client and the reason. */
   mayWarn(about: string): boolean
@@ -226,14 +228,16 @@ function createSink(call: ServerWritableStream<unknown, unknown>, signal: AbortS
   }
 }
 
-/** Logs a failed call. Internal errors are errors, refusals are warnings, and the rest are debug messages. */
+/** Logs a failed call. A bug is a fault, other internal errors are errors, and refusals are warnings. */
 export function logFailure(
   call: { readonly method: string; readonly peer: string },
   error: unknown,
-  { logger, mayWarn }: ServingComponents,
+  { logger, faults, mayWarn }: ServingComponents,
 ): void {
   const facts = { ...call, error: messageOf(error) }
-  if (!(error instanceof EssaimError) || error.class === 'internal') logger.error({ ...facts, error }, 'call failed')
+  if (findBug(error)) faults.note({ part: 'handling of calls' }, error)
+  else if (!(error instanceof EssaimError) || error.class === 'internal')
+    logger.error({ ...facts, error }, 'call failed')
   else if (!isRefusal(error)) logger.debug(facts, 'call failed')
   // A refused certificate was already logged with the connection.
   else if (error.code !== 'certificate-refused' && mayWarn(`${hostOf(facts.peer)} ${error.code}`))

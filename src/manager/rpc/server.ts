@@ -5,6 +5,7 @@ import { Server, ServerCredentials, setLogger, status } from '@grpc/grpc-js'
 import type { ConnectionInjector, ServerInterceptor, ServerOptions } from '@grpc/grpc-js'
 import type { Clock } from '../../shared/base/clock.ts'
 import { unauthenticated } from '../../shared/base/errors.ts'
+import type { Faults } from '../../shared/base/faults.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import { ruleOf } from '../../shared/peer/authorisation.ts'
 import type { RpcCaller, MountedService } from './contract.ts'
@@ -75,6 +76,7 @@ export interface ControlServerComponents {
   readonly credentials: CredentialSource
   readonly clock: Clock
   readonly logger: Logger
+  readonly faults: Faults
   readonly leaderProxy: LeaderProxy
   readonly services: readonly MountedService[]
   /** Returns true if the node was removed from the cluster although its certificate is still valid. */
@@ -127,6 +129,7 @@ export class ControlServer {
     const warnings = new WarningLimit(components)
     const adapter: AdapterComponents = {
       logger: components.logger,
+      faults: components.faults,
       openChanges: this.#openChanges,
       mayWarn: (about) => warnings.take(about),
       identify: (call) => this.#identify(call),
@@ -222,17 +225,17 @@ export class LocalServer {
   readonly #server = new Server({ ...MANAGER_OPTIONS, 'grpc.keepalive_timeout_ms': LOCAL_KEEPALIVE_TIMEOUT_MS })
   readonly #openChanges = new OpenChanges()
   readonly #socketPath: string
-  readonly #logger: Logger
+  readonly #components: Pick<AdapterComponents, 'logger' | 'faults'>
 
-  constructor(components: { readonly logger: Logger }, options: { readonly socketPath: string }) {
+  constructor(components: Pick<AdapterComponents, 'logger' | 'faults'>, options: { readonly socketPath: string }) {
     this.#socketPath = options.socketPath
-    this.#logger = components.logger
+    this.#components = components
   }
 
   /** Adds services, also while the server runs. The cluster's services are added when the manager is unlocked. */
   add(services: readonly MountedService[], leaderProxy?: LeaderProxy): void {
     const adapter: AdapterComponents = {
-      logger: this.#logger,
+      ...this.#components,
       openChanges: this.#openChanges,
       // No client is refused here, because only root can open the socket.
       mayWarn: () => true,

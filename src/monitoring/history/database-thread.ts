@@ -4,6 +4,7 @@
  */
 import { Worker } from 'node:worker_threads'
 import { messageOf, unavailable } from '../../shared/base/errors.ts'
+import { findBug, reviveBug, type Faults } from '../../shared/base/faults.ts'
 
 export interface DatabaseSettings {
   readonly path: string
@@ -17,7 +18,12 @@ export interface DatabaseCall {
 export interface DatabaseReply {
   readonly result?: unknown
   readonly error?: string
+  /** The error itself, if only wrong code can have caused it. */
+  readonly bug?: Error | undefined
 }
+
+/** For the thread's side. */
+export const toFailedReply = (error: unknown): DatabaseReply => ({ error: messageOf(error), bug: findBug(error) })
 
 type Methods<Database> = Record<keyof Database, (...parameters: never[]) => unknown>
 
@@ -27,6 +33,7 @@ const RESOURCE_LIMITS = { maxYoungGenerationSizeMb: 3, maxOldGenerationSizeMb: 2
 
 export class DatabaseThread<Database extends Methods<Database>, Settings extends DatabaseSettings = DatabaseSettings> {
   readonly settings: Settings
+  readonly #faults: Faults
   readonly #name: string
   readonly #url: URL
   /** In the order of the calls. Replies arrive in the same order. */
@@ -35,7 +42,8 @@ export class DatabaseThread<Database extends Methods<Database>, Settings extends
   #wasCalled = false
 
   /** @param name such as `history` */
-  constructor(name: string, url: URL, settings: Settings) {
+  constructor({ faults }: { readonly faults: Faults }, name: string, url: URL, settings: Settings) {
+    this.#faults = faults
     this.#name = name
     this.#url = url
     this.settings = settings
@@ -47,13 +55,14 @@ export class DatabaseThread<Database extends Methods<Database>, Settings extends
     ...parameters: Parameters<Database[N]>
   ): Promise<ReturnType<Database[N]>> {
     this.#wasCalled = true
-    const { result, error } = await new Promise<DatabaseReply>((resolve) => {
+    const { result, error, bug } = await new Promise<DatabaseReply>((resolve) => {
       if (this.#waiting.length >= MAX_WAITING_CALLS) resolve({ error: 'too many calls are waiting for the disk' })
       else {
         ;(this.#worker ??= this.#start()).postMessage({ name, parameters } satisfies DatabaseCall)
         this.#waiting.push(resolve)
       }
     })
+    if (bug !== undefined) this.#faults.note({ part: `${this.#name} thread` }, reviveBug(bug))
     if (error !== undefined) throw unavailable(`${this.#name}-failed`, `cannot use ${this.settings.path}: ${error}`)
     return result as ReturnType<Database[N]>
   }
@@ -87,7 +96,10 @@ export class DatabaseThread<Database extends Methods<Database>, Settings extends
     let error = 'its thread has ended'
     return worker
       .on('message', (reply: DatabaseReply) => this.#worker === worker && this.#waiting.shift()?.(reply))
-      .on('error', (thrown) => (error = messageOf(thrown)))
+      .on('error', (thrown) => {
+        error = messageOf(thrown)
+        if (findBug(thrown)) this.#faults.note({ part: `${this.#name} thread` }, thrown)
+      })
       .on('exit', () => this.#worker === worker && this.#forget(error))
   }
 }

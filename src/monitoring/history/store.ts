@@ -5,6 +5,7 @@ import type { Clock } from '../../shared/base/clock.ts'
 import { isInFuture, readDate } from '../../shared/base/dates.ts'
 import { messageOf, unavailable } from '../../shared/base/errors.ts'
 import { SerialQueue } from '../../shared/base/lifecycle.ts'
+import type { Faults } from '../../shared/base/faults.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import { pathExists } from '../../shared/base/read-state.ts'
 import { ReconcileLoop } from '../../shared/base/reconcile-loop.ts'
@@ -22,6 +23,7 @@ import type { HistoryDatabase, HistorySettings } from './database.ts'
 export interface HistoryStoreComponents {
   readonly clock: Clock
   readonly logger: Logger
+  readonly faults: Faults
   readonly peers: Pick<Peers, 'call' | 'onCall' | 'managers'>
   /** Returns this node if it is a manager. */
   manager(): { readonly clusterId: string; readonly nodeId: string } | undefined
@@ -174,7 +176,7 @@ export class ManagerHistoryStore implements HistoryStore {
       void this.#database?.stop()
       this.#fileChanged()
       const { threadUrl, maxBytes = DEFAULT_MAX_BYTES } = this.#options
-      this.#database = new DatabaseThread('history', threadUrl, { path, maxBytes })
+      this.#database = new DatabaseThread(this.#components, 'history', threadUrl, { path, maxBytes })
     }
     return this.#database
   }

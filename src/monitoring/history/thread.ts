@@ -1,7 +1,7 @@
 /** The thread that runs the calls of `DatabaseThread`. After corruption, the next call starts a new file. */
 import { parentPort, workerData } from 'node:worker_threads'
 import { messageOf } from '../../shared/base/errors.ts'
-import type { DatabaseCall, DatabaseReply } from './database-thread.ts'
+import { toFailedReply, type DatabaseCall, type DatabaseReply } from './database-thread.ts'
 import { setAside, HistoryDatabase, type HistorySettings } from './database.ts'
 import { isCorruption } from './sqlite.ts'
 
@@ -13,7 +13,7 @@ function run({ name, parameters }: DatabaseCall): DatabaseReply {
     database ??= new HistoryDatabase(path, maxBytes)
     return { result: Reflect.apply(database[name as keyof HistoryDatabase], database, parameters) as unknown }
   } catch (error) {
-    if (!isCorruption(error)) return { error: messageOf(error) }
+    if (!isCorruption(error)) return toFailedReply(error)
     database?.close()
     database = undefined
     setAside(path)

@@ -1,9 +1,8 @@
 /** Sends steps from the main thread to the kernel thread. */
-import { AssertionError } from 'node:assert'
 import { Worker } from 'node:worker_threads'
 import { bestEffort } from '../../shared/base/best-effort.ts'
 import { EssaimError, unavailable, type ErrorClass } from '../../shared/base/errors.ts'
-import { isBug } from '../../shared/base/faults.ts'
+import { reviveBug } from '../../shared/base/faults.ts'
 import type {
   Batch,
   BatchResponse,
@@ -109,10 +108,6 @@ export class Kernel {
     this.#waiting.clear()
   }
 }
-
-/** A failed assertion arrives as a plain `Error`, which would not count as a bug. */
-const reviveBug = (bug: Error): Error =>
-  isBug(bug) ? bug : Object.assign(new AssertionError({ message: bug.message }), { stack: bug.stack ?? '' })
 
 function revive(failure: FailureRecord): EssaimError {
   return new EssaimError({

@@ -18,6 +18,7 @@ import type {
 } from '../../shared/api-types/images.ts'
 import { bestEffort } from '../../shared/base/best-effort.ts'
 import { invalidArgument, notFound } from '../../shared/base/errors.ts'
+import type { Faults } from '../../shared/base/faults.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import { ReconcileLoop } from '../../shared/base/reconcile-loop.ts'
 import type { LoopbackAccess } from '../registry/destinations.ts'
@@ -76,6 +77,7 @@ export interface ImageServiceParts {
   readonly signatures: Signatures
   readonly hostPlatform: OciPlatform
   readonly logger: Logger
+  readonly faults: Faults
   /** Returns the containers, running or stopped, that were created from the image. */
   readonly usersOf: (imageId: string) => readonly ImageUser[]
 }
@@ -120,7 +122,7 @@ export class Images implements ImageService {
     })
     this.#repair = new BlobRepair(parts)
     this.#unpacking = new ReconcileLoop(
-      { clock: parts.store.clock, logger: parts.logger },
+      { clock: parts.store.clock, logger: parts.logger, faults: parts.faults },
       {
         part: 'unpacking of images',
         failed: 'cannot unpack the missing layers of images',

@@ -11,6 +11,7 @@
  */
 import { join } from 'node:path'
 import type { Clock } from '../../shared/base/clock.ts'
+import type { Faults } from '../../shared/base/faults.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import { RegistryConnections } from '../registry/connections.ts'
 import { DEFAULT_REGISTRY_OPTIONS, checkRegistryOptions, type RegistryOptions } from '../registry/endpoints.ts'
@@ -36,6 +37,7 @@ export interface ImageOptions {
   readonly dataRoot: string
   readonly clock: Clock
   readonly logger: Logger
+  readonly faults: Faults
   /** Returns the containers, running or stopped, that were created from an image. */
   readonly usersOf: (imageId: string) => readonly ImageUser[]
   /** Read again for each use: the insecure registries and mirrors may change. */
@@ -54,17 +56,18 @@ export function createImages(options: ImageOptions): {
   readonly snapshots: SnapshotService
   readonly steps: BuildImages
 } {
-  const { dataRoot, clock, logger } = options
+  const { dataRoot, clock, logger, faults } = options
   const { registry = DEFAULT_REGISTRY_OPTIONS } = options
   checkRegistryOptions(registry)
   const content = new ContentStore(dataRoot)
-  const layers = new LayerStore({ dataRoot, logger, clock })
-  const records = new ImageRecords({ dataRoot, content, clock, logger })
+  const layers = new LayerStore({ dataRoot, logger, faults, clock })
+  const records = new ImageRecords({ dataRoot, content, clock, logger, faults })
   const store: ImageStore = new ImageStore({ content, layers, records, snapshots: () => snapshots, clock, logger })
   const snapshots = new Snapshots({
     layers,
     clock,
     logger,
+    faults,
     chainsOfImage: (imageId) => store.need(imageId).chainIds,
     unpack: (chainIds) => store.unpackPacked(chainIds),
   })
@@ -82,6 +85,7 @@ export function createImages(options: ImageOptions): {
     signatures: new Signatures({ content, clock, source }),
     hostPlatform: machinePlatform(process.arch),
     logger,
+    faults,
     usersOf: options.usersOf,
   })
   return { images, snapshots, steps: new BuildSteps(store, options.usersOf) }

@@ -16,6 +16,7 @@ import type { Clock } from '../../shared/base/clock.ts'
 import { ignoreClass } from '../../shared/base/errors.ts'
 import { shortId } from '../../shared/base/ids.ts'
 import { SerialQueue } from '../../shared/base/lifecycle.ts'
+import type { Faults } from '../../shared/base/faults.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import { computeChains, digestHex } from '../layers/chain.ts'
 import { UNFINISHED, removeDurably, writeDurably } from '../../shared/base/durable-file.ts'
@@ -123,6 +124,7 @@ export class ImageRecords {
     readonly content: ContentStore
     readonly clock: Clock
     readonly logger: Logger
+    readonly faults: Faults
   }) {
     this.quarantinedImages = new RecordQuarantine(options)
     this.quarantinedNames = new RecordQuarantine(options)

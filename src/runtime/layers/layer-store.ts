@@ -30,6 +30,7 @@ import { untilDiskResponds } from '../../shared/base/disk-gate.ts'
 import { dataLoss, messageOf, systemErrorCode, unlessErrno } from '../../shared/base/errors.ts'
 import { newLocalId, shortId } from '../../shared/base/ids.ts'
 import { KeyedQueue } from '../../shared/base/lifecycle.ts'
+import type { Faults } from '../../shared/base/faults.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import { currentBootId } from '../../shared/base/process-identity.ts'
 import { RecordQuarantine, quarantined } from '../../shared/base/quarantine.ts'
@@ -105,6 +106,7 @@ export class LayerStore {
   constructor(options: {
     readonly dataRoot: string
     readonly logger: Logger
+    readonly faults: Faults
     readonly clock: Clock
     readonly bootId?: string
   }) {

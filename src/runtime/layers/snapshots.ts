@@ -8,6 +8,7 @@ import type { Clock } from '../../shared/base/clock.ts'
 import { conflict, invalidArgument, messageOf, notFound, systemErrorCode } from '../../shared/base/errors.ts'
 import { shortId } from '../../shared/base/ids.ts'
 import { whenSettled } from '../../shared/base/lifecycle.ts'
+import type { Faults } from '../../shared/base/faults.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import { RecordQuarantine, requireIntact } from '../../shared/base/quarantine.ts'
 import { readRecord } from '../../shared/base/read-state.ts'
@@ -33,6 +34,7 @@ export interface SnapshotOptions {
   readonly layers: LayerStore
   readonly clock: Clock
   readonly logger: Logger
+  readonly faults: Faults
   /**
    * Returns the chain ids of an image, lowest layer first.
    *

@@ -19,6 +19,7 @@ import { syncDirectory, writeDurably } from '../../shared/base/durable-file.ts'
 import { invalidArgument } from '../../shared/base/errors.ts'
 import { newLocalId } from '../../shared/base/ids.ts'
 import { isObject, isText } from '../../shared/base/json-shape.ts'
+import type { Faults } from '../../shared/base/faults.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import { RecordQuarantine, requireIntact } from '../../shared/base/quarantine.ts'
 import { listIfPresent, pathExists, readRecord } from '../../shared/base/read-state.ts'
@@ -107,13 +108,15 @@ export class VolumeDirectories {
     dataRoot,
     clock,
     logger,
+    faults,
   }: {
     readonly dataRoot: string
     readonly clock: Clock
     readonly logger: Logger
+    readonly faults: Faults
   }) {
-    this.quarantine = new RecordQuarantine({ clock, logger })
-    this.retries = new RetryList({ clock, logger }, 'directories of volumes')
+    this.quarantine = new RecordQuarantine({ clock, logger, faults })
+    this.retries = new RetryList({ clock, logger, faults }, 'directories of volumes')
     this.#clock = clock
     this.#root = join(dataRoot, 'volumes')
     this.#logger = logger

@@ -15,6 +15,7 @@ import {
   notFound,
 } from '../../shared/base/errors.ts'
 import { newLocalId } from '../../shared/base/ids.ts'
+import type { Faults } from '../../shared/base/faults.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import { quarantined } from '../../shared/base/quarantine.ts'
 import { adaptOwners, mayHang, runFileJob, runLimitedJob } from '../file-jobs/index.ts'
@@ -53,6 +54,7 @@ export interface VolumeOptions {
   readonly plugins?: VolumePlugins
   readonly clock: Clock
   readonly logger: Logger
+  readonly faults: Faults
 }
 
 export class Volumes implements VolumeService {

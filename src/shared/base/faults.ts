@@ -40,6 +40,9 @@ export const FAULT_MESSAGE = 'internal fault; this is a bug in Essaim'
 /** How long `note` lists a fault by default. It exceeds the delay of alerts, so that an operator hears of it. */
 const NOTED_FOR_MS = 10 * 60_000
 
+/** Nodes repeat their requests much more often. So a fault that has not recurred within this time has ended. */
+const RECURS_WITHIN_MS = 30_000
+
 /** Limit of remembered stack traces. Beyond it, the oldest may be logged a second time. */
 const MAX_LOGGED_TRACES = 1_000
 
@@ -64,6 +67,10 @@ export function findBug(error: unknown): Error | undefined {
   if (!(error instanceof Error) || (error instanceof EssaimError && error.class !== 'internal')) return undefined
   return isBug(error) ? error : findBug(error.cause)
 }
+
+/** Returns a bug that another thread has sent. A failed assertion arrives as a plain `Error`, which would not count. */
+export const reviveBug = (bug: Error): Error =>
+  isBug(bug) ? bug : Object.assign(new AssertionError({ message: bug.message }), { stack: bug.stack ?? '' })
 
 interface Entry {
   readonly site: FaultSite
@@ -118,6 +125,22 @@ export class Faults {
     }
   }
 
+  /**
+   * Runs synchronous work that another node requests repeatedly. Its error is a fault until it stops recurring.
+   *
+   * @returns undefined after an error
+   * @throws a failed system call
+   */
+  attemptForPeer<T>(site: FaultSite, work: () => T): T | undefined {
+    try {
+      return work()
+    } catch (error) {
+      if (isSystemError(error)) throw error
+      this.note(site, error, RECURS_WITHIN_MS)
+      return undefined
+    }
+  }
+
   /** Calls each listener. A bug in one of them is noted, and affects neither the others nor the caller. */
   notify<Event>(part: string, listeners: Iterable<(event: Event) => void>, event: Event): void {
     for (const listener of listeners) {
@@ -161,24 +184,6 @@ export class Faults {
     this.#loggedTraces.add(trace)
     this.#logger.error({ ...site, reason: formatError(error), stack: frames.join('\n') }, FAULT_MESSAGE)
   }
-}
-
-interface ReportingClock extends Clock {
-  readonly faults: Faults
-}
-
-/** Returns a copy of the machine's clock, for which `faultsOf` returns these faults. */
-export function withFaults(clock: Clock, faults: Faults): Clock {
-  const reporting: ReportingClock = { ...clock, faults }
-  return reporting
-}
-
-/**
- * Returns the faults of the process to which the clock belongs. Every part has a clock, so no part needs another
- * argument for them. A thread or a test has a plain clock; its faults are logged and published, but not listed.
- */
-export function faultsOf(components: { readonly clock: Clock; readonly logger: Logger }): Faults {
-  return (components.clock as Partial<ReportingClock>).faults ?? new Faults(components)
 }
 
 const toKey = ({ part, object }: FaultSite): string => `${part}/${object?.type ?? ''}/${object?.id ?? ''}`

@@ -3,15 +3,13 @@
  * seconds, so that a lost or early event is corrected later. A round that fails because of a bug is a fault, until
  * another one ends without that.
  */
+import { nextBackoffMs } from './bulkhead.ts'
 import type { Clock, Timer } from './clock.ts'
 import { messageOf } from './errors.ts'
-import { faultsOf, isBug, type Faults } from './faults.ts'
+import { isBug, type Faults } from './faults.ts'
 import type { Logger } from './logger.ts'
 
 const DEFAULT_PERIOD_MS = 5_000
-/** Backoff after a failed round. It doubles up to the maximum. A new change still starts a round immediately. */
-const FIRST_BACKOFF_MS = 1_000
-const LAST_BACKOFF_MS = 30_000
 
 export interface ReconcileLoopOptions {
   /** See `FaultSite.part`. */
@@ -34,15 +32,19 @@ export class ReconcileLoop {
   /** Something has changed since the current round began. */
   #isDirty = false
   #timer: Timer | undefined
+  /** The pause after a failed round. A new change still starts a round immediately. */
   #backoffMs = 0
   #failure = ''
   /** Loops may share a part, so each one ends only its own fault. */
   #hasFault = false
 
-  constructor(components: { readonly clock: Clock; readonly logger: Logger }, options: ReconcileLoopOptions) {
+  constructor(
+    components: { readonly clock: Clock; readonly logger: Logger; readonly faults: Faults },
+    options: ReconcileLoopOptions,
+  ) {
     this.#clock = components.clock
     this.#logger = components.logger
-    this.#faults = faultsOf(components)
+    this.#faults = components.faults
     this.#options = options
   }
 
@@ -87,7 +89,7 @@ export class ReconcileLoop {
     } catch (error) {
       if (this.#stopping.signal.aborted) return
       this.#failure = messageOf(error)
-      this.#backoffMs = Math.min(Math.max(this.#backoffMs * 2, FIRST_BACKOFF_MS), LAST_BACKOFF_MS)
+      this.#backoffMs = nextBackoffMs(this.#backoffMs)
       this.#report(error)
     }
   }

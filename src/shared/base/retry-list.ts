@@ -4,7 +4,7 @@
  */
 import type { Clock, Timer } from './clock.ts'
 import { messageOf } from './errors.ts'
-import { faultsOf, isBug, type Faults } from './faults.ts'
+import { isBug, type Faults } from './faults.ts'
 import type { Logger } from './logger.ts'
 
 /** The pause doubles from the first value to the second. */
@@ -37,10 +37,13 @@ export class RetryList {
   #isStopped = false
 
   /** @param part see `FaultSite.part` */
-  constructor({ clock, logger }: { readonly clock: Clock; readonly logger: Logger }, part: string) {
+  constructor(
+    { clock, logger, faults }: { readonly clock: Clock; readonly logger: Logger; readonly faults: Faults },
+    part: string,
+  ) {
     this.#clock = clock
     this.#logger = logger
-    this.#faults = faultsOf({ clock, logger })
+    this.#faults = faults
     this.#part = part
   }
 

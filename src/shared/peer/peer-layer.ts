@@ -6,6 +6,7 @@ import pLimit from 'p-limit'
 import type { Clock, Timer } from '../base/clock.ts'
 import { EssaimError, messageOf, notFound, unavailable } from '../base/errors.ts'
 import { SerialQueue, untilAborted } from '../base/lifecycle.ts'
+import type { Faults } from '../base/faults.ts'
 import type { Logger } from '../base/logger.ts'
 import { parseReply, type CallName, type ReplyOf, type RequestOf, type StreamName } from './calls/index.ts'
 import { Dialer, exchange, type Protocol, type Tunnel } from './client.ts'
@@ -38,6 +39,7 @@ const MAX_CONCURRENT_NODES = 64
 export interface PeerLayerComponents {
   readonly clock: Clock
   readonly logger: Logger
+  readonly faults: Faults
   readonly membership: Membership
   /** Returns whether an interface of this machine has the address. */
   hasAddress(address: string): boolean
@@ -63,12 +65,12 @@ export class PeerLayer implements Peers, HttpPeers {
   #recheck: Timer | undefined
 
   constructor(components: PeerLayerComponents, options: { readonly port: number }) {
-    const { clock, logger } = components
+    const { clock, logger, faults } = components
     this.#components = components
     this.#preferredPort = options.port
     this.twins = new TwinSearch(options.port)
     this.#directory = this.#createDirectory()
-    this.#server = new PeerServer({ clock, logger, standing: (nodeId) => this.#standing(nodeId) })
+    this.#server = new PeerServer({ clock, logger, faults, standing: (nodeId) => this.#standing(nodeId) })
     this.#dialer = new Dialer({ clock, own: () => this.#requireOwn(), tunnels: (nodeId) => this.#tunnels(nodeId) })
     this.#relay = new Relay(this)
     this.#lines = new RelayLines({

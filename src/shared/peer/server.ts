@@ -4,6 +4,7 @@ import type { Socket } from 'node:net'
 import type { TLSSocket } from 'node:tls'
 import type { Clock } from '../base/clock.ts'
 import { EssaimError, hasClass, messageOf, notImplemented, unauthenticated } from '../base/errors.ts'
+import { findBug, type Faults } from '../base/faults.ts'
 import type { Logger } from '../base/logger.ts'
 import { refusal } from './authorisation.ts'
 import { findCall, parseRequest, type CallName, type StreamName } from './calls/index.ts'
@@ -23,6 +24,7 @@ const NOT_RECHECKED: StreamName = 'relay.listen'
 export interface PeerServerComponents {
   readonly clock: Clock
   readonly logger: Logger
+  readonly faults: Faults
   /** @throws unavailable if it is not known */
   standing(nodeId: string): Promise<Standing>
 }
@@ -87,7 +89,7 @@ export class PeerServer {
 
   /** Never rejects. */
   async #respond(socket: Socket): Promise<void> {
-    const { clock, logger } = this.#components
+    const { clock, logger, faults } = this.#components
     const closed = new AbortController()
     socket.once('close', () => closed.abort(new Error('the other node has closed the connection')))
     const silence = clock.after(REQUEST_TIMEOUT_MS, () => socket.destroy())
@@ -104,7 +106,8 @@ export class PeerServer {
     } catch (error) {
       const isExpected = error instanceof EssaimError || closed.signal.aborted
       const facts = { nodeId: this.#identities.get(socket)?.nodeId, error: messageOf(error) }
-      logger[isExpected ? 'debug' : 'warn'](facts, 'a call of another node failed')
+      if (findBug(error) && !closed.signal.aborted) faults.note({ part: 'handling of calls from other nodes' }, error)
+      else logger[isExpected ? 'debug' : 'warn'](facts, 'a call of another node failed')
       // In an open stream, an error frame would look like data.
       if (accepted.has(socket)) socket.destroy()
       else socket.write(encodeFrame({ error: toWireError(error) }, Infinity))

@@ -3,6 +3,7 @@ import type { GitCommit } from '../../../proto/gen/releases.ts'
 import type { ReleaseRequest, StackSpecs } from '../../shared/api-types/releases.ts'
 import type { TreeUpload } from '../../shared/releases/built-images.ts'
 import type { Clock } from '../../shared/base/clock.ts'
+import type { Faults } from '../../shared/base/faults.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import type { ControlClient } from '../../shared/peer/control-client.ts'
 
@@ -11,6 +12,7 @@ export interface GitComponents {
   withRoom<T>(work: () => Promise<T>, isPreview: boolean): Promise<T>
   readonly clock: Clock
   readonly logger: Logger
+  readonly faults: Faults
   readonly control: ControlClient
   /** For checkouts. It is emptied when this node becomes the leader. */
   readonly directory: string

@@ -116,7 +116,7 @@ class Follower {
     const pauseMs = (): number =>
       this.#isWaiting ? RETRY_MS : Math.max(1, this.#nextPollMs - parts.clock.monotonicMs())
     this.#loop = new ReconcileLoop(
-      { clock: parts.clock, logger: parts.logger.child({ stack: source.id }) },
+      { clock: parts.clock, logger: parts.logger.child({ stack: source.id }), faults: parts.faults },
       {
         part: 'polling of repositories',
         failed: 'cannot follow a repository',

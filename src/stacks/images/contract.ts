@@ -2,6 +2,7 @@
 import type { StoredUser } from '../../../proto/gen/objects.ts'
 import type { ControlClient } from '../../shared/peer/control-client.ts'
 import type { Clock } from '../../shared/base/clock.ts'
+import type { Faults } from '../../shared/base/faults.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import type { Builder } from '../../engine/build/index.ts'
 import type { Peers } from '../../shared/peer/index.ts'
@@ -39,6 +40,7 @@ export interface ImageDisk {
 export interface ImageComponents {
   readonly clock: Clock
   readonly logger: Logger
+  readonly faults: Faults
   readonly dataRoot: string
   readonly control: ControlClient
   readonly peers: Peers

@@ -6,6 +6,7 @@ import { Worker } from 'node:worker_threads'
 import type { NodeCondition } from '../../../proto/gen/objects.ts'
 import type { Clock } from '../../shared/base/clock.ts'
 import { messageOf } from '../../shared/base/errors.ts'
+import { findBug, type Faults } from '../../shared/base/faults.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import type { ConnectDispatcher } from './connection.ts'
 import { HeartbeatLoop, type HeartbeatReport, type HeartbeatTarget } from './heartbeat-loop.ts'
@@ -30,7 +31,10 @@ export interface Heartbeats {
  * Runs heartbeats on their own thread. If the thread ends, the heartbeats are reported as lost, and the next session
  * starts a new one.
  */
-export function threadedHeartbeats(logger: Logger, threadUrl: URL): Heartbeats {
+export function threadedHeartbeats(
+  { logger, faults }: { readonly logger: Logger; readonly faults: Faults },
+  threadUrl: URL,
+): Heartbeats {
   const programmed = new BigInt64Array(new SharedArrayBuffer(BigInt64Array.BYTES_PER_ELEMENT))
   let listener: (report: HeartbeatReport) => void = () => undefined
   let worker: Worker | undefined
@@ -48,7 +52,10 @@ export function threadedHeartbeats(logger: Logger, threadUrl: URL): Heartbeats {
       listener({ sessionId, kind: 'lost', reason })
     }
     thread.on('message', (report: HeartbeatReport) => listener(report))
-    thread.on('error', (error) => died(messageOf(error)))
+    thread.on('error', (error) => {
+      if (findBug(error)) faults.note({ part: 'heartbeat thread' }, error)
+      died(messageOf(error))
+    })
     thread.on('exit', (code) => died(`exit ${code}`))
     thread.unref()
     return thread

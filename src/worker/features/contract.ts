@@ -1,6 +1,7 @@
 /** A feature follows the node's assignments and session, without being needed to run tasks. */
 import type { AgentFrame, DispatcherFrame } from '../../../proto/gen/dispatcher.ts'
 import type { Clock } from '../../shared/base/clock.ts'
+import type { Faults } from '../../shared/base/faults.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import type { AssignedItems, ItemChange } from '../state/assignment-set.ts'
 import type { TaskSet } from '../tasks/task-set.ts'
@@ -15,6 +16,7 @@ export interface FeatureContext {
   readonly nodeId: string
   readonly clock: Clock
   readonly logger: Logger
+  readonly faults: Faults
   readonly tasks: Pick<TaskSet, 'runner' | 'runners'>
   /** Returns undefined until a manager has sent all assignments. Those from the disk are not complete. */
   assigned(): AssignedItems | undefined

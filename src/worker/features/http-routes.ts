@@ -2,7 +2,6 @@
 import { isDeepStrictEqual } from 'node:util'
 import type { TaskEndpoint } from '../../../proto/gen/dispatcher.ts'
 import { Bulkhead, type Pass } from '../../shared/base/bulkhead.ts'
-import { faultsOf } from '../../shared/base/faults.ts'
 import type { AssignedProxy, HttpAssignment, HttpEndpoint } from '../../ingress/contract.ts'
 import { httpAssignment, toHttpEndpoint, wakesService } from '../network/cluster-state.ts'
 import type { AssignedItems } from '../state/assignment-set.ts'
@@ -11,10 +10,7 @@ import type { CreateWorkerFeature, FeatureContext } from './contract.ts'
 export function httpRoutes(proxy: AssignedProxy): CreateWorkerFeature {
   return (context) => {
     let last: { readonly assignment: HttpAssignment | undefined; readonly applied: Promise<void> } | undefined
-    const bulkhead = new Bulkhead(
-      { clock: context.clock, faults: faultsOf(context) },
-      { part: 'conversion of routes', retry: () => void assign() },
-    )
+    const bulkhead = new Bulkhead(context, { part: 'conversion of routes', retry: () => void assign() })
     const assign = async (): Promise<void> => {
       const items = context.routed()
       if (items === undefined) return

@@ -14,6 +14,7 @@ import { LogArchive, LogJobs } from '../../../src/monitoring/history/logs/index.
 import { readJsonLines } from '../../../src/monitoring/history/logs/jobs.ts'
 import { formatTime } from '../../../src/monitoring/history/logs/merge.ts'
 import { tidy } from '../../../src/monitoring/history/logs/tidy.ts'
+import { createFaults } from '../../kit/basics.ts'
 import { readSpent } from './memory-of.ts'
 import { rowsOf, type Measured } from './rounds.ts'
 import { row, type Row } from './rows.ts'
@@ -49,7 +50,10 @@ function createLog(startMs: number): string {
 
 async function fillArchive(root: string, bytes: number): Promise<string> {
   const clock = systemClock()
-  const archive = new LogArchive({ clock, jobs, logger: silentLogger }, { ...LIMITS, directory: join(root, 'archive') })
+  const archive = new LogArchive(
+    { clock, jobs, logger: silentLogger, faults: createFaults() },
+    { ...LIMITS, directory: join(root, 'archive') },
+  )
   const path = join(root, 'container.log')
   const task = { slot: 1, serviceId: 'web', serviceName: 'web', stack: '', path, maxFiles: 1, attributes: {} }
   const content = createLog(Date.now() - 3_600_000)

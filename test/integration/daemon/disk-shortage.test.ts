@@ -16,6 +16,7 @@ import { diskSpaceSync } from '../../../src/shared/base/disk-reserve.ts'
 import { silentLogger as logger } from '../../../src/shared/base/logger.ts'
 import { STACK_LABEL } from '../../../src/shared/base/stack-labels.ts'
 import type { FeatureContext } from '../../../src/worker/features/contract.ts'
+import { createFaults } from '../../kit/basics.ts'
 import { ManualClock } from '../../kit/manual-clock.ts'
 import { jumpClock, YEAR_MS } from '../../kit/wrong-date.ts'
 
@@ -36,7 +37,7 @@ const fill = (file: string, leftBytes: number): void =>
 beforeEach(async () => {
   dataRoot = mkdtempSync('/tmp/essaim-shortage-')
   execFileSync('mount', ['-t', 'tmpfs', '-o', `size=${100 * MB}`, 'shortage', dataRoot])
-  volumes = new Volumes({ dataRoot, clock, logger })
+  volumes = new Volumes({ dataRoot, clock, logger, faults: createFaults() })
   await volumes.start()
   alerts = []
   const alert = async (what: string) => void alerts.push(what)

@@ -10,6 +10,7 @@ import { systemClock } from '../../../src/shared/base/clock.ts'
 import { silentLogger } from '../../../src/shared/base/logger.ts'
 import { MAX_STRANGER_BYTES } from '../../../src/shared/peer/limits.ts'
 import { openListeners } from '../../../src/daemon/serve-api/listeners.ts'
+import { createFaults } from '../../kit/basics.ts'
 import { Machine } from '../../kit/daemon-under-test.ts'
 import { closeFd, listenOn, listenOnPort, NotifySocket } from './raw-sockets.ts'
 
@@ -40,7 +41,7 @@ describe('unix sockets', () => {
       unsubscribe('tracing:net.server.listen:asyncStart', meanwhile)
       process.umask(before)
     })
-    const api = createApiServer({ routes: [], logger: silentLogger }, { version: '1' })
+    const api = createApiServer({ routes: [], logger: silentLogger, faults: createFaults() }, { version: '1' })
     const tls = { enabled: undefined, verify: false, caFile: '', certFile: '', keyFile: '' }
     const listeners = await openListeners({ hosts: [`unix://${socket}`], group: '', tls }, api, {
       clock: systemClock(),

@@ -10,6 +10,7 @@ import { HistoryDatabase } from '../../../src/monitoring/history/database.ts'
 import { LogArchive, LogJobs } from '../../../src/monitoring/history/logs/index.ts'
 import { MetricsDatabase } from '../../../src/monitoring/history/metrics/database.ts'
 import { NODE, toAmounts } from '../../../src/monitoring/history/metrics/samples.ts'
+import { createFaults } from '../../kit/basics.ts'
 import { eventually, ROOT } from '../../kit/cluster.ts'
 import { ManualClock } from '../../kit/manual-clock.ts'
 
@@ -20,7 +21,10 @@ test('when its disk fills, the log archive takes no new file and deletes those t
   const directory = join(disk, 'archive')
   const path = join(disk, 'container.log')
   const jobs = new LogJobs(join(ROOT, 'dist/log-job.js'))
-  const archive = new LogArchive({ clock, jobs, logger: silentLogger }, { directory, maxBytes: 2 ** 30, maxAgeMs: 1e9 })
+  const archive = new LogArchive(
+    { clock, jobs, logger: silentLogger, faults: createFaults() },
+    { directory, maxBytes: 2 ** 30, maxAgeMs: 1e9 },
+  )
   t.after(async () => {
     await archive.stop()
     execFileSync('umount', ['--lazy', disk])

@@ -22,6 +22,7 @@ import { Volumes } from '../../../src/runtime/volume/index.ts'
 const [directory = '', socket = ''] = process.argv.slice(2)
 const clock = systemClock()
 const logger = createLogger({ level: process.env['ESSAIM_LOG'] === 'debug' ? 'debug' : 'warn' })
+const faults = new Faults({ clock, logger })
 const dataRoot = join(directory, 'data')
 const execRoot = join(directory, 'exec')
 const late: { engine?: ContainerEngine } = {}
@@ -29,15 +30,16 @@ const { images, snapshots } = createImages({
   dataRoot,
   clock,
   logger,
+  faults,
   usersOf: (imageId) => late.engine?.imageUsers(imageId) ?? [],
 })
-const volumes = new Volumes({ dataRoot, clock, logger })
+const volumes = new Volumes({ dataRoot, clock, logger, faults })
 const plane = createNetworkPlane({
   execRoot: join(execRoot, 'net'),
   stateDir: join(dataRoot, 'network'),
   clock,
   logger,
-  faults: new Faults({ clock, logger }),
+  faults,
 })
 await images.start()
 await volumes.start()
@@ -52,6 +54,7 @@ const served = createContainerEngine({
   plane,
   clock,
   logger,
+  faults,
   cgroupParent: process.env['ESSAIM_CGROUP'] ?? '/essaim-test',
 })
 late.engine = served
@@ -169,7 +172,7 @@ const routes = [
   }),
   ...execRoutes(served),
 ]
-const api = createApiServer({ routes, logger }, { version: 'test' })
+const api = createApiServer({ routes, logger, faults }, { version: 'test' })
 const server = createServer(api.httpOptions)
 api.serve(server)
 server.listen(socket, () => process.stdout.write('ready\n'))

@@ -25,6 +25,7 @@ executorCompliance('containers', async (): Promise<ExecutorUnderTest> => {
   const place = createScratchArea()
   const clock = systemClock()
   const logger = silentLogger
+  const faults = new Faults({ clock, logger })
   const dataRoot = await mkdtemp(join(place.directory, 'data-'))
   const execRoot = await mkdtemp('/run/essaim-xc-')
   const made: { engine?: ContainerEngine } = {}
@@ -32,15 +33,16 @@ executorCompliance('containers', async (): Promise<ExecutorUnderTest> => {
     dataRoot,
     clock,
     logger,
+    faults,
     usersOf: (imageId) => made.engine?.imageUsers(imageId) ?? [],
   })
-  const volumes = new Volumes({ dataRoot, clock, logger })
+  const volumes = new Volumes({ dataRoot, clock, logger, faults })
   const plane = createNetworkPlane({
     execRoot: join(execRoot, 'net'),
     stateDir: join(dataRoot, 'network'),
     clock,
     logger,
-    faults: new Faults({ clock, logger }),
+    faults,
   })
   await images.start()
   await volumes.start()
@@ -55,6 +57,7 @@ executorCompliance('containers', async (): Promise<ExecutorUnderTest> => {
     plane,
     clock,
     logger,
+    faults,
     cgroupParent: CGROUP_PARENT,
   })
   made.engine = engine

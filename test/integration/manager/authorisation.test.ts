@@ -21,6 +21,7 @@ import {
   type NodeCredentials,
 } from '../../../src/manager/rpc/index.ts'
 import { fromServiceError } from '../../../src/manager/rpc/status.ts'
+import { createFaults } from '../../kit/basics.ts'
 import { managerServices } from '../../kit/rpc-services.ts'
 
 type Method = ServiceDefinitionOf[string]
@@ -104,6 +105,7 @@ describe('authorisation of every method for every kind of caller', () => {
         credentials: new RotatingCredentials(await leaf(root, 'm1', 'manager')),
         clock,
         logger: silentLogger,
+        faults: createFaults(),
         isRemoved: (nodeId) => nodeId === 'removed',
         roleOf: (nodeId) => NODES[nodeId],
         leaderProxy: new LeaderProxy({

@@ -20,6 +20,7 @@ import {
 } from '../../../src/manager/rpc/index.ts'
 import { MAX_CONNECTIONS_PER_NODE } from '../../../src/manager/rpc/limits.ts'
 import { MAX_STRANGERS } from '../../../src/shared/peer/limits.ts'
+import { createFaults } from '../../kit/basics.ts'
 import {
   frame,
   FrameType,
@@ -59,6 +60,7 @@ describe('the control port', () => {
         credentials: new RotatingCredentials(manager),
         clock: systemClock({ keepAlive: false }),
         logger,
+        faults: createFaults(),
         leaderProxy: { serve: () => Promise.reject(new Error('nothing here is for the leader')) } as never,
         services: [
           mount(CAService, {

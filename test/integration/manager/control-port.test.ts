@@ -45,6 +45,7 @@ import { MAX_WORKER_STREAMS } from '../../../src/manager/rpc/limits.ts'
 import type { RpcRequest, RpcReply } from '../../../src/manager/rpc/contract.ts'
 import type { NodeRoleName } from '../../../src/shared/peer/identity.ts'
 import { createStore, type Store } from '../../../src/manager/store/index.ts'
+import { createFaults } from '../../kit/basics.ts'
 import { MemoryProposer } from '../../kit/memory-proposer.ts'
 
 const CLUSTER_ID = 'cluster1'
@@ -123,6 +124,7 @@ describe('the control port', () => {
         credentials,
         clock,
         logger,
+        faults: createFaults(),
         isRemoved: (nodeId) => removed.has(nodeId),
         roleOf: (nodeId) => (demoted.has(nodeId) ? 'worker' : 'manager'),
         leaderProxy: new LeaderProxy({

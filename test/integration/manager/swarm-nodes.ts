@@ -10,7 +10,7 @@ import path from 'node:path'
 import type { Readable } from 'node:stream'
 import { createControlClient, type ControlClient } from '../../../src/api/control-client.ts'
 import { systemClock } from '../../../src/shared/base/clock.ts'
-import { Faults } from '../../../src/shared/base/faults.ts'
+import { createFaults } from '../../kit/basics.ts'
 import { timedOut } from '../../kit/timeout.ts'
 import { taskLogs } from '../../../src/worker/index.ts'
 import { FEATURE_LEVEL } from '../../../src/shared/base/feature-level.ts'
@@ -227,7 +227,7 @@ export class TestNode {
   }
 
   #make(): SwarmNode {
-    const parts = { clock: systemClock(), random: systemRandom, logger: silentLogger }
+    const parts = { clock: systemClock(), random: systemRandom, logger: silentLogger, faults: createFaults() }
     const { dataRoot } = this
     const swarm = new SwarmNode(parts, {
       dataRoot,
@@ -240,7 +240,7 @@ export class TestNode {
     this.#agent = new ClusterWorker(
       {
         ...parts,
-        faults: new Faults(parts),
+        faults: parts.faults,
         swarm,
         plane: this.plane,
         executor: () => this.executor,

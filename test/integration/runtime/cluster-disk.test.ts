@@ -17,6 +17,7 @@ import { systemClock } from '../../../src/shared/base/clock.ts'
 import { hasCode } from '../../../src/shared/base/errors.ts'
 import { silentLogger } from '../../../src/shared/base/logger.ts'
 import { Volumes } from '../../../src/runtime/volume/index.ts'
+import { createFaults } from '../../kit/basics.ts'
 
 const DB = { name: 'db', driver: { name: 'local', options: {} }, labels: {} }
 const LOCK = { operationId: 'move', nodeId: 'node', storeIndex: 7 }
@@ -24,7 +25,12 @@ let dataRoot: string
 let volumes: Volumes
 
 async function open(): Promise<void> {
-  volumes = new Volumes({ dataRoot, clock: systemClock({ keepAlive: false }), logger: silentLogger })
+  volumes = new Volumes({
+    dataRoot,
+    clock: systemClock({ keepAlive: false }),
+    logger: silentLogger,
+    faults: createFaults(),
+  })
   await volumes.start()
 }
 

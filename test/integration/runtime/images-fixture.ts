@@ -23,6 +23,7 @@ import { createImages, type ImageService, type ImageUser } from '../../../src/ru
 import { DEFAULT_REGISTRY_OPTIONS, type RegistryOptions } from '../../../src/runtime/registry/endpoints.ts'
 import type { SnapshotService } from '../../../src/runtime/layers/contract.ts'
 import { unmountOverlay, mountPointsBelow } from '../../../src/runtime/layers/overlay-mount.ts'
+import { createFaults } from '../../kit/basics.ts'
 
 export interface ScratchArea {
   readonly directory: string
@@ -65,6 +66,7 @@ export async function openStore(
     dataRoot,
     clock,
     logger: silentLogger,
+    faults: createFaults(),
     usersOf: (imageId) => users.get(imageId) ?? [],
     registry: { ...DEFAULT_REGISTRY_OPTIONS, certsDirectory: join(place.directory, 'certs.d'), ...registry },
     trustedRoot,

@@ -22,6 +22,7 @@ import { hasCode } from '../../../src/shared/base/errors.ts'
 import { silentLogger } from '../../../src/shared/base/logger.ts'
 import { mountPointsBelow, unmountOverlay } from '../../../src/runtime/layers/overlay-mount.ts'
 import { Volumes, type VolumeEvent } from '../../../src/runtime/volume/index.ts'
+import { createFaults } from '../../kit/basics.ts'
 
 let directory: string
 let volumes: Volumes
@@ -30,6 +31,7 @@ const open = async (): Promise<Volumes> => {
     dataRoot: join(directory, 'data'),
     clock: systemClock({ keepAlive: false }),
     logger: silentLogger,
+    faults: createFaults(),
   })
   await opened.start()
   return opened

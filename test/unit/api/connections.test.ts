@@ -16,6 +16,7 @@ import type { ApiRoute } from '../../../src/api/route.ts'
 import { createApiServer, type ApiLimits } from '../../../src/api/server.ts'
 import { notFound } from '../../../src/shared/base/errors.ts'
 import { silentLogger } from '../../../src/shared/base/logger.ts'
+import { createFaults } from '../../kit/basics.ts'
 
 const directory = mkdtempSync('/tmp/essaim-api-')
 const clients: Socket[] = []
@@ -134,7 +135,10 @@ async function serve(
   limits: Partial<ApiLimits>,
   create: (options: ServerOptions) => Server = createServer,
 ): Promise<number> {
-  const api = createApiServer({ routes, logger: silentLogger }, { version: '1', limits: { lingerMs: 50, ...limits } })
+  const api = createApiServer(
+    { routes, logger: silentLogger, faults: createFaults() },
+    { version: '1', limits: { lingerMs: 50, ...limits } },
+  )
   const server = create({ ...api.httpOptions, connectionsCheckingInterval: 20 })
   api.serve(server)
   server.listen(0, '127.0.0.1')

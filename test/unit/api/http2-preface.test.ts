@@ -9,6 +9,7 @@ import type { ApiRoute } from '../../../src/api/route.ts'
 import { createApiServer } from '../../../src/api/server.ts'
 import { permissionDenied } from '../../../src/shared/base/errors.ts'
 import { silentLogger } from '../../../src/shared/base/logger.ts'
+import { createFaults } from '../../kit/basics.ts'
 
 /** Starts an API whose `/grpc` echoes, and connects to it with HTTP/2. */
 async function connected(t: TestContext, admit: () => void) {
@@ -20,7 +21,7 @@ async function connected(t: TestContext, admit: () => void) {
     takesOver: true,
     handle: async (ctx) => void echo.emit('connection', ctx.hijack('')),
   }
-  const api = createApiServer({ routes: [route], logger: silentLogger }, { version: '0' })
+  const api = createApiServer({ routes: [route], logger: silentLogger, faults: createFaults() }, { version: '0' })
   const server = createServer({ ...api.httpOptions, connectionsCheckingInterval: 10 })
   api.serve(server, { admit })
   await once(server.listen(0, '127.0.0.1'), 'listening')

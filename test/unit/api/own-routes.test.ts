@@ -19,10 +19,11 @@ import { definitionOf, parseBody } from '../../../src/shared/api-types/routes/pa
 import { SentRelease } from '../../../src/shared/api-types/routes/releases.ts'
 import { hasCode, notFound } from '../../../src/shared/base/errors.ts'
 import { silentLogger } from '../../../src/shared/base/logger.ts'
+import { createFaults } from '../../kit/basics.ts'
 import { assertDeclared } from '../../kit/route-checker.ts'
 
 async function serve(t: TestContext, route: ApiRoute): Promise<EngineClient> {
-  const api = createApiServer({ routes: [route], logger: silentLogger }, { version: '1' })
+  const api = createApiServer({ routes: [route], logger: silentLogger, faults: createFaults() }, { version: '1' })
   const server = createServer(api.httpOptions)
   api.serve(server)
   await once(server.listen(0, '127.0.0.1'), 'listening')

@@ -9,6 +9,7 @@ import { withForwarding, type RemoteResponse } from '../../../src/api/routes/rem
 import { createApiServer } from '../../../src/api/server.ts'
 import { notFound } from '../../../src/shared/base/errors.ts'
 import { silentLogger } from '../../../src/shared/base/logger.ts'
+import { createFaults } from '../../kit/basics.ts'
 
 test("another node cannot serve a web page from this node's API", async (t) => {
   const ask = (): Promise<RemoteResponse> =>
@@ -16,7 +17,7 @@ test("another node cannot serve a web page from this node's API", async (t) => {
       status: 200,
       headers: { 'content-type': 'text/html' },
       upgraded: undefined,
-      body: Readable.from(['<script></script>']),
+      body: Readable.from([Buffer.from('<script></script>')]),
     })
   const routes = withForwarding(
     [
@@ -33,7 +34,7 @@ test("another node cannot serve a web page from this node's API", async (t) => {
     },
     { find: () => Promise.resolve({ container: 'c', isOfService: false, engine: { ask } }), listOwnNamed: () => [] },
   )
-  const api = createApiServer({ routes, logger: silentLogger }, { version: '1' })
+  const api = createApiServer({ routes, logger: silentLogger, faults: createFaults() }, { version: '1' })
   const server = createServer(api.httpOptions)
   api.serve(server)
   t.after(() => server.close().closeAllConnections())

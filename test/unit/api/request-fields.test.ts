@@ -14,6 +14,7 @@ import { readFields, REQUESTS, type RequestTable } from '../../../src/api/fields
 import { swarmRoutes } from '../../../src/api/routes/swarm.ts'
 import { createApiServer } from '../../../src/api/server.ts'
 import { silentLogger } from '../../../src/shared/base/logger.ts'
+import { createFaults } from '../../kit/basics.ts'
 
 const ROOT = new URL('../../../', import.meta.url)
 const TABLES: readonly (readonly [string, RequestTable])[] = Object.entries(REQUESTS)
@@ -165,7 +166,7 @@ before(async () => {
       },
     },
   })
-  const api = createApiServer({ routes, logger: silentLogger }, { version: '1' })
+  const api = createApiServer({ routes, logger: silentLogger, faults: createFaults() }, { version: '1' })
   server = createServer(api.httpOptions)
   api.serve(server)
   server.listen(0, '127.0.0.1')

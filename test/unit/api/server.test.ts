@@ -7,7 +7,9 @@ import { after, before, describe, test } from 'node:test'
 import type { ApiRoute } from '../../../src/api/route.ts'
 import { createApiServer } from '../../../src/api/server.ts'
 import { conflict, resourceExhausted } from '../../../src/shared/base/errors.ts'
+import { expectFaults } from '../../kit/expected-faults.ts'
 import { silentLogger, type Logger } from '../../../src/shared/base/logger.ts'
+import { createFaults } from '../../kit/basics.ts'
 
 const routes: readonly ApiRoute[] = [
   {
@@ -23,6 +25,7 @@ const routes: readonly ApiRoute[] = [
     role: 'admin',
     handle: () => Promise.reject(conflict('taken', 'the name is taken')),
   },
+  { method: 'GET', path: '/bug', role: 'admin', handle: () => Promise.reject(new TypeError('broken')) },
   { method: 'GET', path: '/filters', role: 'admin', handle: async (ctx) => ctx.json(200, [...ctx.query.filters()]) },
   { method: 'GET', path: '/new', role: 'admin', since: 47, handle: async (ctx) => ctx.empty(204) },
   {
@@ -67,11 +70,12 @@ const routes: readonly ApiRoute[] = [
   },
 ]
 
+const faults = createFaults()
 let server: Server
 let port: number
 
 before(async () => {
-  const api = createApiServer({ routes, logger: silentLogger }, { version: '1.2.3' })
+  const api = createApiServer({ routes, logger: silentLogger, faults }, { version: '1.2.3' })
   server = createServer(api.httpOptions)
   api.serve(server)
   server.listen(0, '127.0.0.1')
@@ -281,7 +285,10 @@ test('a client that disconnects early is not logged as an error', async () => {
       new Promise((_, reject) => ctx.signal.addEventListener('abort', () => reject(ctx.signal.reason as Error))),
   }
   const observe = () => ({ admitted: () => Promise.resolve(), ended: () => void events.emit('ended') })
-  const api = createApiServer({ routes: [waits, ...routes], logger, observe }, { version: '1.2.3' })
+  const api = createApiServer(
+    { routes: [waits, ...routes], logger, faults: createFaults(), observe },
+    { version: '1.2.3' },
+  )
   const other = createServer(api.httpOptions)
   api.serve(other)
   other.listen(0, '127.0.0.1')
@@ -326,4 +333,12 @@ test('a long list is sent in parts, so that no string has to hold all of it', as
     assert.deepEqual([status, headers['content-type'], text], [201, 'application/json', `${list}\n`])
     assert.equal(headers['content-length'] === undefined, length > 128)
   }
+})
+
+test('a bug in a route is a fault, and a refusal is none', async () => {
+  using _ = expectFaults()
+  assert.equal((await call('GET', '/conflict')).status, 409)
+  assert.deepEqual(faults.list(), [])
+  assert.equal((await call('GET', '/bug')).status, 500)
+  assert.deepEqual([...faults.counts()], [['API', 1]])
 })

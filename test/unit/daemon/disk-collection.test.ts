@@ -21,6 +21,7 @@ import {
   toNeed,
   type DataClass,
 } from '../../../src/shared/disk/plan.ts'
+import { createFaults } from '../../kit/basics.ts'
 import { ManualClock } from '../../kit/manual-clock.ts'
 
 /** Images are the caches whose size is not known. */
@@ -160,7 +161,7 @@ test('history goes before a writer of 100 MB/s fills the disk, and as soon as a 
     ['history', 20],
   ])
   const time = new ManualClock(0)
-  const parts = [watchShortages({ clock: time, logger }, collection)]
+  const parts = [watchShortages({ clock: time, logger, faults: createFaults() }, collection)]
   await startParts(parts)
   await time.advance(60_000)
   while (state.deleted.length === 0) {
@@ -182,7 +183,7 @@ test('history goes before a writer of 100 MB/s fills the disk, and as soon as a 
 test('a node that starts with a full disk keeps its kept data for a minute', async () => {
   const { state, collection } = createDisk(100, ONE_OF_EACH)
   const time = new ManualClock(0)
-  const parts = [watchShortages({ clock: time, logger }, collection)]
+  const parts = [watchShortages({ clock: time, logger, faults: createFaults() }, collection)]
   await startParts(parts)
   await time.advance(59_000)
   assert.deepEqual(state.pieces, [['kept', 1]])

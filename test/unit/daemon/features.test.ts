@@ -16,7 +16,6 @@ function createScene(create: (work: () => void, basics: Basics) => NodePart, err
   const manual = new ManualClock()
   const faults = new Faults({ clock: manual, logger: silentLogger })
   const clock = {
-    faults,
     wallMs: () => manual.wallMs(),
     monotonicMs: () => manual.monotonicMs(),
     after: manual.after.bind(manual),

@@ -10,6 +10,7 @@ import { identify } from '../../../src/shared/base/process-identity.ts'
 import type { ManagerConfiguration } from '../../../src/daemon/manager/configuration.ts'
 import { managerProgramDigest } from '../../../src/daemon/manager/launch.ts'
 import { ManagerSupervisor } from '../../../src/daemon/manager/supervisor.ts'
+import { createFaults } from '../../kit/basics.ts'
 import { eventually } from '../../kit/cluster.ts'
 import { LocalServer } from '../../../src/manager/rpc/index.ts'
 import { LocalManagerService, ManagerState } from '../../../proto/gen/local.ts'
@@ -20,7 +21,7 @@ test('a manager process that cannot be launched is retried, and reports why', as
   const stateDir = join(directory, 'swarm')
   mkdirSync(stateDir)
   const supervisor = new ManagerSupervisor(
-    { clock: systemClock(), logger: silentLogger },
+    { clock: systemClock(), logger: silentLogger, faults: createFaults() },
     { execRoot: join(directory, 'run'), logFile: join(directory, 'missing/manager.log') },
   )
   await supervisor.start({ stateDir } as ManagerConfiguration)
@@ -37,7 +38,10 @@ test('a manager process that takes seconds to respond is adopted, not killed', a
   context.after(() => manager.kill('SIGKILL'))
   const pid = manager.pid ?? 0
   writeFileSync(ManagerSupervisor.pidFile(directory), JSON.stringify(identify(pid)))
-  const server = new LocalServer({ logger: silentLogger }, { socketPath: ManagerSupervisor.socketPath(directory) })
+  const server = new LocalServer(
+    { logger: silentLogger, faults: createFaults() },
+    { socketPath: ManagerSupervisor.socketPath(directory) },
+  )
   const slowResponse = async (): Promise<ManagerState> => {
     await new Promise((resolve) => setTimeout(resolve, 3_000))
     return ManagerState.fromPartial({ pid, program: managerProgramDigest() })
@@ -47,7 +51,7 @@ test('a manager process that takes seconds to respond is adopted, not killed', a
   await server.start()
   context.after(() => server.stop())
   const supervisor = new ManagerSupervisor(
-    { clock: systemClock(), logger: silentLogger },
+    { clock: systemClock(), logger: silentLogger, faults: createFaults() },
     { execRoot: directory, logFile: join(directory, 'manager.log') },
   )
   await supervisor.start({ stateDir: directory } as ManagerConfiguration)

@@ -9,6 +9,7 @@ import { systemRandom } from '../../../src/shared/base/ids.ts'
 import { silentLogger } from '../../../src/shared/base/logger.ts'
 import { SwarmState } from '../../../src/daemon/node/record.ts'
 import { SwarmNode } from '../../../src/daemon/node/swarm.ts'
+import { createFaults } from '../../kit/basics.ts'
 
 const directory = mkdtempSync('/tmp/essaim-swarm-')
 after(() => rmSync(directory, { recursive: true, force: true }))
@@ -26,7 +27,7 @@ test('the backup file is deleted if essaimd was killed after a restore', async (
   })
   writeFileSync(state.restoreFile, 'sealed')
   const swarm = new SwarmNode(
-    { clock: systemClock(), random: systemRandom, logger: silentLogger },
+    { clock: systemClock(), random: systemRandom, logger: silentLogger, faults: createFaults() },
     { dataRoot: directory, execRoot: join(directory, 'run'), logLevel: 'error', defaultAdvertiseAddr: '' },
   )
   await swarm.start()

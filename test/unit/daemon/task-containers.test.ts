@@ -17,6 +17,7 @@ import { ticketIssuer } from '../../../src/manager/ca/tickets.ts'
 import { RotatingCredentials } from '../../../src/shared/peer/credentials.ts'
 import type { PeerLayer } from '../../../src/shared/peer/index.ts'
 import { MAX_STRANGERS } from '../../../src/shared/peer/limits.ts'
+import { createFaults } from '../../kit/basics.ts'
 import { TestPeers } from '../../kit/peers.ts'
 import type { ImageService } from '../../../src/runtime/image/contract.ts'
 
@@ -68,7 +69,7 @@ describe('containers of tasks on another node', () => {
       clock,
       logger: silentLogger,
       identity: () => cluster.identity('worker'),
-      api: () => createApiServer({ routes: ROUTES, logger: silentLogger }, { version: '1' }),
+      api: () => createApiServer({ routes: ROUTES, logger: silentLogger, faults: createFaults() }, { version: '1' }),
     })
     stopRoutes = () => routes.stop?.({ withMachine: false })
   })

@@ -4,6 +4,7 @@ import { sleep } from '../../../src/shared/base/clock.ts'
 import { silentLogger } from '../../../src/shared/base/logger.ts'
 import { TermLoop } from '../../../src/daemon/node/term-loop.ts'
 import type { SwarmNode } from '../../../src/daemon/node/swarm.ts'
+import { createFaults } from '../../kit/basics.ts'
 import { ManualClock } from '../../kit/manual-clock.ts'
 
 test('a loop has rounds only while its node leads, and the end of a term aborts the round', async () => {
@@ -24,7 +25,7 @@ test('a loop has rounds only while its node leads, and the end of a term aborts 
     rounds.push(signal)
     return sleep(clock, 100, signal)
   }
-  const loop = new TermLoop({ clock, logger: silentLogger }, swarm, {
+  const loop = new TermLoop({ clock, logger: silentLogger, faults: createFaults() }, swarm, {
     part: 'loop',
     failed: '',
     periodMs: 1_000,

@@ -6,6 +6,7 @@ import { test, type TestContext } from 'node:test'
 import { createLogger, silentLogger } from '../../../src/shared/base/logger.ts'
 import { RetryList } from '../../../src/shared/base/retry-list.ts'
 import { FormerDirectories } from '../../../src/engine/files/former-directories.ts'
+import { createFaults } from '../../kit/basics.ts'
 import { ManualClock } from '../../kit/manual-clock.ts'
 
 const LIMIT = 3
@@ -18,7 +19,7 @@ function dataRoot(t: TestContext): string {
 
 async function started(root: string, clock = new ManualClock()): Promise<FormerDirectories> {
   const directories = new FormerDirectories(root, createLogger({ level: 'error' }), LIMIT)
-  await directories.start(new RetryList({ clock, logger: silentLogger }, 'engine'))
+  await directories.start(new RetryList({ clock, logger: silentLogger, faults: createFaults() }, 'engine'))
   return directories
 }
 

@@ -22,6 +22,7 @@ import { createManager, type Manager, type ManagerOptions } from '../../../src/m
 import { completeSpec, newCluster, newFirstNode } from '../../../src/manager/membership/index.ts'
 import type { Member, RaftStart } from '../../../src/manager/raft/contract.ts'
 import { updateEach, MAX_TRANSACTION_CHANGES } from '../../../src/manager/store/index.ts'
+import { createFaults } from '../../kit/basics.ts'
 import { createLocalRaftNode } from '../../kit/local-raft.ts'
 import { MemoryNetwork } from '../../kit/memory-network.ts'
 import {
@@ -62,6 +63,7 @@ class Group implements ManagerCaller {
         clock: this.clock,
         random: this.#random,
         logger: silentLogger,
+        faults: createFaults(),
         credentials: new RotatingCredentials({ ca: '', certificate: '', privateKey: '' }),
         managers: this,
         relay: unavailableManager,

@@ -15,6 +15,7 @@ import { capabilitiesOf, privilegesOf, readChoices, settingsOf } from './config.
 import { createPackage, PackageTransfers, type Package } from './package.ts'
 import { PluginProcesses, type ProcessOptions } from './processes.ts'
 import { PluginRecords, type PluginRecord } from './records.ts'
+import type { Faults } from '../../../shared/base/faults.ts'
 
 /** Time for a plugin to create its socket, unless the user gives another. */
 const START_MS = 30_000
@@ -24,6 +25,7 @@ const CHECK_MS = 1_000
 export type PluginAction = 'create' | 'pull' | 'push' | 'enable' | 'disable' | 'remove'
 
 export interface ManagedPluginOptions extends ProcessOptions {
+  readonly faults: Faults
   readonly dataRoot: string
   readonly registry: RegistryOptions
   /** Returns the volumes and networks that use a plugin, each as a text such as "volume NAME". */

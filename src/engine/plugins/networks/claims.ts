@@ -10,6 +10,7 @@ import { join } from 'node:path'
 import type { Clock } from '../../../shared/base/clock.ts'
 import { removeUnfinishedSync, writeDurablySync } from '../../../shared/base/durable-file.ts'
 import { hasCode } from '../../../shared/base/errors.ts'
+import type { Faults } from '../../../shared/base/faults.ts'
 import type { Logger } from '../../../shared/base/logger.ts'
 import { RecordQuarantine, requireIntact } from '../../../shared/base/quarantine.ts'
 import { readRecord } from '../../../shared/base/read-state.ts'
@@ -58,8 +59,11 @@ export class Claims {
   readonly #logger: Logger
   readonly #claims = new Map<string, Claim>()
 
-  constructor({ clock, logger }: { readonly clock: Clock; readonly logger: Logger }, directory: string) {
-    this.quarantine = new RecordQuarantine({ clock, logger })
+  constructor(
+    { clock, logger, faults }: { readonly clock: Clock; readonly logger: Logger; readonly faults: Faults },
+    directory: string,
+  ) {
+    this.quarantine = new RecordQuarantine({ clock, logger, faults })
     this.#directory = directory
     this.#logger = logger
   }

@@ -12,6 +12,7 @@ import type { Clock } from '../../../shared/base/clock.ts'
 import { hasCode, invalidArgument, messageOf, notFound, unavailable } from '../../../shared/base/errors.ts'
 import { newLocalId } from '../../../shared/base/ids.ts'
 import { KeyedQueue } from '../../../shared/base/lifecycle.ts'
+import type { Faults } from '../../../shared/base/faults.ts'
 import type { Logger } from '../../../shared/base/logger.ts'
 import { quarantined } from '../../../shared/base/quarantine.ts'
 import { ReconcileLoop } from '../../../shared/base/reconcile-loop.ts'
@@ -35,6 +36,7 @@ export interface NetworkPluginComponents {
   readonly plane: NetworkPlane
   readonly clock: Clock
   readonly logger: Logger
+  readonly faults: Faults
   catalog(): PluginCatalog
 }
 

@@ -33,36 +33,22 @@ export class Omissions {
   }
 
   readonly attempt: Attempt = (object, work) => {
-    try {
-      work()
-      return true
-    } catch (error) {
-      this.objects.set(object.id, object)
-      this.keptIds.add(object.id)
-      this.#fail(toSite(object), error)
-      return false
-    }
+    if (this.#run(toSite(object), work)) return true
+    this.objects.set(object.id, object)
+    this.keptIds.add(object.id)
+    return false
   }
 
   /** A section that has failed may be half updated, so it stays as it is until the board is replaced. */
   attemptSection(section: AssignmentSection, work: () => void): void {
     if (this.sections.has(section)) return
-    try {
-      work()
-    } catch (error) {
-      this.sections.add(section)
-      this.#fail({ part: PARTS[section] }, error)
-    }
+    if (!this.#run(toSite(section), work)) this.sections.add(section)
   }
 
   /** Returns true if `work` neither throws nor has a failed attempt. */
   succeeds(subject: FaultObject | AssignmentSection, work: () => void): boolean {
     const before = this.#failures
-    try {
-      work()
-    } catch (error) {
-      this.#fail(typeof subject === 'string' ? { part: PARTS[subject] } : toSite(subject), error)
-    }
+    this.#run(toSite(subject), work)
     return this.#failures === before
   }
 
@@ -80,14 +66,22 @@ export class Omissions {
   /** Ends the faults, except those that the next board has too. */
   end(next?: Omissions): void {
     for (const [id, object] of this.objects) if (next?.objects.has(id) !== true) this.#faults.clear(toSite(object))
-    for (const each of this.sections) if (next?.sections.has(each) !== true) this.#faults.clear({ part: PARTS[each] })
+    for (const each of this.sections) if (next?.sections.has(each) !== true) this.#faults.clear(toSite(each))
   }
 
-  #fail(site: FaultSite, error: unknown): void {
-    this.#failures += 1
-    this.#faults.record(site, error)
-    this.#onFault()
+  /** Unlike in a `Bulkhead`, success ends no fault. Only a new board does, because this one may be half updated. */
+  #run(site: FaultSite, work: () => void): boolean {
+    try {
+      work()
+      return true
+    } catch (error) {
+      this.#failures += 1
+      this.#faults.record(site, error)
+      this.#onFault()
+      return false
+    }
   }
 }
 
-const toSite = (object: FaultObject): FaultSite => ({ part: 'assignments', object })
+const toSite = (subject: FaultObject | AssignmentSection): FaultSite =>
+  typeof subject === 'string' ? { part: PARTS[subject] } : { part: 'assignments', object: subject }

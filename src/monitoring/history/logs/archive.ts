@@ -6,6 +6,7 @@ import { join } from 'node:path'
 import type { Clock } from '../../../shared/base/clock.ts'
 import { readDate } from '../../../shared/base/dates.ts'
 import { messageOf, systemErrorCode } from '../../../shared/base/errors.ts'
+import type { Faults } from '../../../shared/base/faults.ts'
 import type { Logger } from '../../../shared/base/logger.ts'
 import { ReconcileLoop } from '../../../shared/base/reconcile-loop.ts'
 import type { TaskLog } from '../../../engine/contract.ts'
@@ -27,6 +28,7 @@ const IDLE_MS = 3_600_000
 export interface ArchiveComponents {
   readonly clock: Clock
   readonly logger: Logger
+  readonly faults: Faults
   readonly jobs: LogJobs
 }
 

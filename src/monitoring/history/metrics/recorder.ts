@@ -7,6 +7,7 @@ import type { Clock, Timer } from '../../../shared/base/clock.ts'
 import { readDate } from '../../../shared/base/dates.ts'
 import { messageOf, unavailable } from '../../../shared/base/errors.ts'
 import { SerialQueue } from '../../../shared/base/lifecycle.ts'
+import type { Faults } from '../../../shared/base/faults.ts'
 import type { Logger } from '../../../shared/base/logger.ts'
 import type { Peers } from '../../../shared/peer/index.ts'
 import { DatabaseThread } from '../database-thread.ts'
@@ -18,6 +19,7 @@ import { MINUTE_MS, type SeriesLayer, type SeriesQuery, type Source } from './ti
 export interface RecorderComponents {
   readonly clock: Clock
   readonly logger: Logger
+  readonly faults: Faults
   readonly peers: Pick<Peers, 'onCall' | 'askAll'>
   /** Returns undefined outside a cluster. */
   node(): { readonly nodeId: string; readonly isManager: boolean } | undefined
@@ -199,6 +201,6 @@ export class MetricsRecorder {
 
   #open(): DatabaseThread<MetricsDatabase> {
     const { directory, threadUrl } = this.#options
-    return (this.#database ??= new DatabaseThread('metrics', threadUrl, { path: directory }))
+    return (this.#database ??= new DatabaseThread(this.#components, 'metrics', threadUrl, { path: directory }))
   }
 }

@@ -1,7 +1,6 @@
 /** The thread that runs the calls of `MetricsDatabase`. */
 import { parentPort, workerData } from 'node:worker_threads'
-import { messageOf } from '../../../shared/base/errors.ts'
-import type { DatabaseCall, DatabaseReply, DatabaseSettings } from '../database-thread.ts'
+import { toFailedReply, type DatabaseCall, type DatabaseReply, type DatabaseSettings } from '../database-thread.ts'
 import { MetricsDatabase } from './database.ts'
 
 function run({ name, parameters }: DatabaseCall): DatabaseReply {
@@ -9,7 +8,7 @@ function run({ name, parameters }: DatabaseCall): DatabaseReply {
   try {
     return { result: Reflect.apply(database[name as keyof MetricsDatabase], database, parameters) as unknown }
   } catch (error) {
-    return { error: messageOf(error) }
+    return toFailedReply(error)
   }
 }
 

@@ -26,6 +26,7 @@ import { copyDirectory, equalsKeptData, hasSameFiles, Volumes } from '../../../.
 import { systemClock } from '../../../../src/shared/base/clock.ts'
 import { deadlineExceeded } from '../../../../src/shared/base/errors.ts'
 import { silentLogger as logger } from '../../../../src/shared/base/logger.ts'
+import { createFaults } from '../../../kit/basics.ts'
 import { eventually } from '../../../kit/cluster.ts'
 
 const MB = 1e6
@@ -51,7 +52,7 @@ let collection: DiskCollection
 let losses: string[]
 
 async function open(): Promise<void> {
-  volumes = new Volumes({ dataRoot, clock, logger })
+  volumes = new Volumes({ dataRoot, clock, logger, faults: createFaults() })
   await volumes.start()
   const measure = () => diskSpaceSync(dataRoot)
   const alert = async (what: string) => void losses.push(what)
@@ -63,6 +64,7 @@ async function open(): Promise<void> {
   points = new RestorePoints({
     clock,
     logger,
+    faults: createFaults(),
     volumes,
     disk: volumes.cluster,
     kept: volumes.kept,

@@ -16,6 +16,7 @@ import { createApiServer } from '../../../../src/api/server.ts'
 import { silentLogger } from '../../../../src/shared/base/logger.ts'
 import { LocalBackend } from '../../../../src/cli/local-dashboard.ts'
 import { createDashboardServer } from '../../../../src/api/dashboard/index.ts'
+import { createFaults } from '../../../kit/basics.ts'
 import { eventually } from '../../../kit/cluster.ts'
 
 const directory = mkdtempSync(join(tmpdir(), 'dashboard-'))
@@ -43,7 +44,7 @@ const routes = [
     shell.on('data', (input: Buffer) => shell.end(input.toString().toUpperCase())).on('end', () => shell.end())
   }),
 ]
-const api = createApiServer({ routes, logger: silentLogger }, { version: 'test' })
+const api = createApiServer({ routes, logger: silentLogger, faults: createFaults() }, { version: 'test' })
 const engine = createServer(api.httpOptions)
 api.serve(engine)
 const path = join(directory, 'api.sock')

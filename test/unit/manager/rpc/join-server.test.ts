@@ -21,6 +21,7 @@ import { systemClock, type Clock } from '../../../../src/shared/base/clock.ts'
 import { systemRandom } from '../../../../src/shared/base/ids.ts'
 import { silentLogger, type Logger } from '../../../../src/shared/base/logger.ts'
 import { STRANGER_GRPC_FLOODS } from '../../../fuzz/floods.ts'
+import { createFaults } from '../../../kit/basics.ts'
 import { grpcMessage } from '../../../kit/http2-frames.ts'
 import { ManualClock } from '../../../kit/manual-clock.ts'
 import { issueFor } from '../../../kit/node-certificates.ts'
@@ -49,6 +50,7 @@ async function openPort(t: TestContext, clock: Clock = new ManualClock()) {
       credentials: new RotatingCredentials(await issue('manager')),
       clock,
       logger,
+      faults: createFaults(),
       leaderProxy: { serve } as never,
       services: [
         mount(CAService, {

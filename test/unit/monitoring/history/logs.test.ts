@@ -19,6 +19,7 @@ import { listServices } from '../../../../src/monitoring/history/logs/layout.ts'
 import { formatTime } from '../../../../src/monitoring/history/logs/merge.ts'
 import { tidy } from '../../../../src/monitoring/history/logs/tidy.ts'
 import { joinedLines, readLog, type LogReadOptions } from '../../../../src/runtime/log/index.ts'
+import { createFaults } from '../../../kit/basics.ts'
 import { toJumpedDate, YEAR_MS } from '../../../kit/wrong-date.ts'
 
 const PROGRAM = join(import.meta.dirname, '../../../../src/monitoring/history/logs/process.ts')
@@ -35,7 +36,7 @@ class Node {
   readonly directory = join(this.root, 'archive')
   readonly jobs = new LogJobs(PROGRAM)
   readonly archive = new LogArchive(
-    { clock, jobs: this.jobs, logger: silentLogger },
+    { clock, jobs: this.jobs, logger: silentLogger, faults: createFaults() },
     { ...LIMITS, directory: this.directory },
   )
   readonly live: TaskLog[] = []

@@ -6,11 +6,13 @@ import { join } from 'node:path'
 import { test, type TestContext } from 'node:test'
 import { setTimeout as delay } from 'node:timers/promises'
 import { systemClock } from '../../../../src/shared/base/clock.ts'
+import { expectFaults } from '../../../kit/expected-faults.ts'
 import { silentLogger } from '../../../../src/shared/base/logger.ts'
 import { DatabaseThread } from '../../../../src/monitoring/history/database-thread.ts'
 import { HistoryDatabase } from '../../../../src/monitoring/history/database.ts'
 import { ManagerHistoryStore, type HistoryStore } from '../../../../src/monitoring/history/index.ts'
 import type { Peers } from '../../../../src/shared/peer/index.ts'
+import { createFaults } from '../../../kit/basics.ts'
 import { TestPeers } from '../../../kit/peers.ts'
 import { timedOut } from '../../../kit/timeout.ts'
 import { toJumpedDate, YEAR_MS } from '../../../kit/wrong-date.ts'
@@ -31,7 +33,13 @@ function setUp(t: TestContext) {
   })
   const start = (nodeId: string, peers: Peers): ManagerHistoryStore => {
     const historyStore = new ManagerHistoryStore(
-      { clock: systemClock(), logger: silentLogger, peers, manager: () => ({ clusterId: 'c', nodeId }) },
+      {
+        clock: systemClock(),
+        logger: silentLogger,
+        faults: createFaults(),
+        peers,
+        manager: () => ({ clusterId: 'c', nodeId }),
+      },
       { directory: join(root, nodeId), threadUrl, periodMs: PERIOD_MS },
     )
     started.push(historyStore)
@@ -137,10 +145,32 @@ test('a history store query of large records returns only the newest megabytes, 
   assert.equal(database.query({ sinceMs: 291, limit: 10 }).isTruncated, false)
 })
 
+test('a bug on the thread of a database fails its call, and is a fault of this process', async (t) => {
+  using _ = expectFaults()
+  const faults = createFaults()
+  const settings = { path: join(setUp(t).root, 'file'), maxBytes: 1e8 }
+  const url = new URL('../../../../src/monitoring/history/thread.ts', import.meta.url)
+  const thread = new DatabaseThread<HistoryDatabase, typeof settings>({ faults }, 'history', url, settings)
+  t.after(() => thread.stop())
+  await assert.rejects(thread.call('add', [null as never]), { code: 'history-failed' })
+  assert.match(
+    faults
+      .list()
+      .map(({ part, error }) => `${part}: ${error}`)
+      .join(),
+    /^history thread: TypeError/,
+  )
+})
+
 test('a thread that is ended in the middle of a write leaves the history store unlocked for the next one', async (t) => {
   const settings = { path: join(setUp(t).root, 'file'), maxBytes: 1e8 }
   const url = new URL('../../../../src/monitoring/history/thread.ts', import.meta.url)
-  const thread = new DatabaseThread<HistoryDatabase, typeof settings>('history', url, settings)
+  const thread = new DatabaseThread<HistoryDatabase, typeof settings>(
+    { faults: createFaults() },
+    'history',
+    url,
+    settings,
+  )
   t.after(() => thread.stop())
   await thread.call('add', [{ ...RECORD, kind: 'first' }])
   const writing = thread

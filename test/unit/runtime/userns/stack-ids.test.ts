@@ -4,6 +4,7 @@ import { UserNamespaces, type IdRange, type NamespaceUser } from '../../../../sr
 import { chooseStackIds } from '../../../../src/runtime/userns/stack-ids.ts'
 import { silentLogger } from '../../../../src/shared/base/logger.ts'
 import { RetryList } from '../../../../src/shared/base/retry-list.ts'
+import { createFaults } from '../../../kit/basics.ts'
 import { ManualClock } from '../../../kit/manual-clock.ts'
 
 test('768 stacks get different ids below those of helpers, and the next one gets an error', () => {
@@ -21,7 +22,7 @@ test('a stack does not get a range in which one id belongs to a user of the mach
   assert.deepEqual(chooseStackIds('shop', [{ first: end, count: 1 }]), usual)
 })
 
-const retries = new RetryList({ clock: new ManualClock(), logger: silentLogger }, 'engine')
+const retries = new RetryList({ clock: new ManualClock(), logger: silentLogger, faults: createFaults() }, 'engine')
 const createNamespaces = (listUsers: () => readonly NamespaceUser[]): UserNamespaces =>
   new UserNamespaces({ dataRoot: '', execRoot: '', maySetLimits: true, sharedIds: undefined, listUsers, retries })
 

@@ -4,6 +4,7 @@ import { test } from 'node:test'
 import { Faults } from '../../../../src/shared/base/faults.ts'
 import { silentLogger } from '../../../../src/shared/base/logger.ts'
 import { ReconcileLoop } from '../../../../src/shared/base/reconcile-loop.ts'
+import { createFaults } from '../../../kit/basics.ts'
 import { expectFaults } from '../../../kit/expected-faults.ts'
 import { ManualClock } from '../../../kit/manual-clock.ts'
 
@@ -11,7 +12,7 @@ function loopOf(round: (count: number) => Promise<void>) {
   const clock = new ManualClock()
   const rounds = { count: 0 }
   const loop = new ReconcileLoop(
-    { clock, logger: silentLogger },
+    { clock, logger: silentLogger, faults: createFaults() },
     { part: 'loop', failed: 'failed', round: () => round((rounds.count += 1)) },
   )
   return { clock, rounds, loop }
@@ -57,7 +58,7 @@ test('a bug in a round is a fault until a round ends without it, and other error
   using _ = expectFaults()
   const manual = new ManualClock()
   const faults = new Faults({ clock: manual, logger: silentLogger })
-  const components = { clock: Object.assign(manual, { faults }), logger: silentLogger }
+  const components = { clock: manual, logger: silentLogger, faults }
   const errors = [new Error('no space'), new TypeError('broken'), new TypeError('broken')]
   const round = async (): Promise<void> => {
     const error = errors.shift()

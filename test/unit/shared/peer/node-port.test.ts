@@ -22,6 +22,7 @@ import { RotatingCredentials, type NodeCredentials } from '../../../../src/share
 import { CALL_PROTOCOL, HTTP_PROTOCOL } from '../../../../src/shared/peer/frames.ts'
 import type { PeerLayer } from '../../../../src/shared/peer/index.ts'
 import { connectTls } from '../../../../src/shared/peer/tls.ts'
+import { createFaults } from '../../../kit/basics.ts'
 import { TestPeers } from '../../../kit/peers.ts'
 
 const DIGEST = `sha256:${'a'.repeat(64)}`
@@ -64,7 +65,7 @@ before(async () => {
     clock: systemClock(),
     logger: silentLogger,
     identity: () => cluster.identity('target'),
-    api: () => createApiServer({ routes, logger: silentLogger }, { version: '1' }),
+    api: () => createApiServer({ routes, logger: silentLogger, faults: createFaults() }, { version: '1' }),
   })
   stopRoutes = () => served.stop?.({ withMachine: false })
 })
