@@ -5,6 +5,7 @@
  * The image's name selects a container's behaviour: `…crash` fails at the start, `…crash-3s` fails after three seconds,
  * `…missing` cannot be pulled, `…done` succeeds, `…slow-stop` takes ten seconds to stop, and `…slow-pull` takes four
  * seconds to prepare. `…slow-start` is ready after three seconds, and `…never-on-n2` never gets ready on that node.
+ * The pull of `…no-pull-on-n2` hangs there.
  */
 import {
   Node,
@@ -261,6 +262,7 @@ export class World {
       const since = this.#preparingSince.get(task.id) ?? nowMs
       this.#preparingSince.set(task.id, since)
       if (image.endsWith('slow-pull') && nowMs < since + PULL_SLOWLY_MS) return undefined
+      if (image.endsWith(`no-pull-on-${task.nodeId}`)) return undefined
       return this.#with(task, TaskState.READY)
     }
     if (state === TaskState.READY)

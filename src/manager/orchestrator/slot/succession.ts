@@ -15,7 +15,7 @@ import { isUnplaced, newestFirst, shouldRun, stateOf } from '../../task-rules/ta
 import { terminationStep, type StoreStep } from '../steps.ts'
 import type { SlotInput } from './contract.ts'
 import { isServing, mayReturn } from './roles.ts'
-import { findExitDeadlineMs, findServingDeadlineMs, isInTheWay } from './waits.ts'
+import { earliest, findExitDeadlineMs, findServingDeadlineMs, isInTheWay } from './waits.ts'
 
 /** A node counts the sockets of a task within a second, but an election can delay the request and the response. */
 const SOCKET_COUNT_TIMEOUT_MS = 15_000
@@ -32,14 +32,19 @@ export function decideSuccession(input: SlotInput, kept: Task, outgoing: readonl
     old.reportsSockets === true && old.status?.links?.sockets === undefined && isServing(old, input)
   if (input.nowMs < countDeadlineMs && outgoing.some(lacksCount)) return { steps: [], wakeAtMs: countDeadlineMs }
 
+  const waiting = outgoing.filter((old) => !mayTerminate(old, kept, input))
   const terminations = outgoing
-    .filter((old) => mayTerminate(old, kept, input))
+    .filter((old) => !waiting.includes(old))
     .map((old) => terminationStep(old, TaskState.SHUTDOWN, input.nowMs))
   const start = decideStart(input, kept)
   const keptWaits = kept.desiredState === TaskState.READY && start.steps.length === 0
   const needsOldTask = terminations.length === 0 && (keptWaits || startsFirst(kept, input))
   const resumptions = needsOldTask ? outgoing.flatMap((old) => decideResumption(input, old, kept)) : []
-  return { steps: [...terminations, ...resumptions, ...start.steps], wakeAtMs: start.wakeAtMs }
+  const deadlinesMs = waiting.map((old) => findDepartureDeadlineMs(old, kept, input))
+  return {
+    steps: [...terminations, ...resumptions, ...start.steps],
+    wakeAtMs: earliest(start.wakeAtMs, ...deadlinesMs),
+  }
 }
 
 /** Returns true if the task may run beside the tasks that it replaces. */
@@ -60,7 +65,7 @@ function mayTerminate(old: Task, kept: Task, input: SlotInput): boolean {
   const standing = input.standingOf(old)
   // The move of its volumes says when it stops.
   if (standing === 'moving') return false
-  if (isOverdue(old, kept, input)) return true
+  if (findDepartureDeadlineMs(old, kept, input) <= input.nowMs) return true
   // The new task cannot take over, even if it is reported as RUNNING.
   if (isServing(old, input) && isAwayForReboot(kept, input.nodeOf(kept), input.nowMs)) return false
   // The old task keeps serving, unless it holds the only room on a node that works.
@@ -77,10 +82,10 @@ function mayTerminate(old: Task, kept: Task, input: SlotInput): boolean {
   return !(standing === 'anchored' && awaitsVolumes(old, kept, input)) && mayMakeRoom(old, kept, input)
 }
 
-/** Returns true if the task must leave, and has waited long enough for its successor. So every drain ends. */
-function isOverdue(old: Task, kept: Task, input: SlotInput): boolean {
-  if (input.departureOf(old) === undefined || input.standingOf(old) !== 'free') return false
-  return findServingDeadlineMs(kept, input) <= input.nowMs
+/** Returns when a task that must leave stops waiting for its successor, so that every drain ends; else Infinity. */
+function findDepartureDeadlineMs(old: Task, kept: Task, input: SlotInput): number {
+  if (input.departureOf(old) === undefined || input.standingOf(old) !== 'free') return Infinity
+  return findServingDeadlineMs(kept, input)
 }
 
 /** Returns true if the new task needs the data on another node, and it is not decided yet whether the data can move. */
