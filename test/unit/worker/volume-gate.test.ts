@@ -54,6 +54,7 @@ function createNode(t: TestContext, extension: VolumeExtension = {}) {
     calls,
     dataId,
     disk: simulated.live,
+    staged: simulated.staged,
     executor,
     settle,
     async assign(fields: DeepPartial<Volume>, confirmed = true): Promise<void> {
@@ -154,4 +155,19 @@ test('a volume is protected from a prune while a service needs it, or an operati
     await node.assign(fields)
     assert.deepEqual(node.facts.protectedNames, names)
   }
+})
+
+test('the copy of an operation that has ended is discarded only when nothing writes to it', async (t) => {
+  const copying = Promise.withResolvers<undefined>()
+  const copy = () => copying.promise
+  const node = createNode(t, { operator: () => ({ prepare: copy, finish: copy }) })
+  try {
+    await node.assign({ operation: { id: 'restore', nodeId: 'a' } })
+    await node.assign({})
+    assert.equal(node.staged.size, 1)
+  } finally {
+    copying.resolve(undefined)
+  }
+  await node.settle()
+  assert.equal(node.staged.size, 0)
 })

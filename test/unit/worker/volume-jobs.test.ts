@@ -5,6 +5,7 @@ import { OperationPhase, Volume } from '../../../proto/gen/objects.ts'
 import { systemClock } from '../../../src/shared/base/clock.ts'
 import { silentLogger } from '../../../src/shared/base/logger.ts'
 import { seededRandom } from '../../../src/shared/base/random.ts'
+import type { VolumeExtension } from '../../../src/worker/volumes/index.ts'
 import { VolumeJobs } from '../../../src/worker/volumes/jobs.ts'
 import { SimVolumeDisk } from '../../sim/volume-disk.ts'
 import { createBasics } from '../../kit/basics.ts'
@@ -13,7 +14,7 @@ const toMove = (phase: OperationPhase, id = 'move', name = 'data'): Volume =>
   Volume.fromPartial({ id: name, name, operation: { id, nodeId: 'target', phase } })
 
 /** Returns the target of moves. Each `runAfterRestart` starts with nothing but the disk, and returns the reports. */
-function createTarget() {
+function createTarget(extension: VolumeExtension = {}) {
   const disk = new SimVolumeDisk(seededRandom(1)).open(async (action) => action())
   const transfers: string[] = []
   const operator = {
@@ -24,7 +25,7 @@ function createTarget() {
     const ended = Promise.withResolvers<undefined>()
     const jobs = new VolumeJobs({
       disk,
-      extensions: () => [{ operator: () => operator }],
+      extensions: () => [{ operator: () => operator }, extension],
       nodeId: 'target',
       clock: systemClock(),
       logger: silentLogger,
@@ -59,3 +60,8 @@ for (const [what, other] of [
     assert.deepEqual(await runAfterRestart(toMove(OperationPhase.FINISHING)), [{ done: false, dataId: '' }])
     assert.deepEqual(transfers, ['prepare'])
   })
+
+test('a check that refuses the prepared files fails the operation before the tasks stop', async () => {
+  const { runAfterRestart } = createTarget({ beforeStop: () => Promise.reject(new Error('another version')) })
+  assert.deepEqual(await runAfterRestart(toMove(OperationPhase.PREPARING)), [{ done: false, dataId: '' }])
+})

@@ -274,6 +274,28 @@ test('the takeover from an owner whose disk has failed waits for the end of its 
   assert.equal(startAfter(10_000)?.nodeId, 'b')
 })
 
+test('an owner that reports keeps its volume, although a standby could take over', () => {
+  const scene = protect()
+  assert.equal(scene.loseOwner({ b: {} }, 0), undefined)
+  assert.equal(scene.record?.revoked, false)
+})
+
+test('an owner whose disk has failed keeps its lease if failover is not possible', () => {
+  for (const obstacle of [{ isStopped: true }, { failedId: 'b' }]) {
+    const scene = protect()
+    Object.assign(scene, obstacle, { hasFailedDisk: true })
+    scene.renew({ b: 0 })
+    scene.loseOwner({ b: {} }, 0)
+    assert.equal(scene.renew({ b: 0 }), 24_000, JSON.stringify(obstacle))
+  }
+})
+
+test('a replica that is no standby does not take over, although another one is', () => {
+  const scene = protect({ copies: '3' })
+  scene.renew({ b: 301_000, c: 0 })
+  assert.equal(scene.loseOwner({ b: {} }), undefined)
+})
+
 test('an owner gets a lease only if the committed record still allows it', () => {
   const scene = protect()
   const record = scene.record!

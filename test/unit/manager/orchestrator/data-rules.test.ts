@@ -9,12 +9,15 @@ import {
   ReleaseContent,
   Service,
   TaskState,
+  UpdateOrder,
   UpdateState,
 } from '../../../../proto/gen/objects.ts'
 import type { DeepPartial, Mount, Task } from '../../../../proto/gen/objects.ts'
+import { newTask } from '../../../../src/manager/orchestrator/index.ts'
 import { findDeparture } from '../../../../src/manager/task-rules/departure.ts'
 import { withChosenOrder } from '../../../../src/manager/task-rules/start-first.ts'
 import { findSupervision } from '../../../../src/manager/task-rules/supervision.ts'
+import { seededRandom } from '../../../../src/shared/base/random.ts'
 import { STACK_LABEL } from '../../../../src/shared/base/stack-labels.ts'
 import { node, storeWith, task } from '../volumes/world.ts'
 
@@ -107,4 +110,18 @@ test('an unhealthy server behind a route is restarted, unless it writes files or
   assert.equal(await restarts({}), true)
   assert.equal(await restarts({ mount: { type: VOLUME, source: 'data' } }), false)
   assert.equal(await restarts({ container: { database: 'redis' } }), false)
+})
+
+test('a task that writes files is exclusive, unless the user has chosen start-first', async () => {
+  const isExclusive = async (sketch: Sketch, order: UpdateOrder): Promise<boolean> => {
+    const { service } = await deploy(sketch)
+    const ordered = Service.create({ ...service, spec: { ...service.spec, update: { order } } })
+    const place = { slot: 1, nodeId: '', containment: undefined, cluster: undefined }
+    const start = { desiredState: TaskState.RUNNING, startAfterMs: 0, nowMs: 0 }
+    return newTask({ service: ordered, ...place, ...start, random: seededRandom(1) }).exclusive
+  }
+  const writer = { mount: { type: BIND, source: '/srv' } }
+  assert.equal(await isExclusive(writer, UpdateOrder.STOP_FIRST), true)
+  assert.equal(await isExclusive(writer, UpdateOrder.START_FIRST), false)
+  assert.equal(await isExclusive({}, UpdateOrder.STOP_FIRST), false)
 })

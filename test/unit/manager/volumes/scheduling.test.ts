@@ -11,11 +11,15 @@ import { service, storeWith, task, volume } from './world.ts'
 const db = service('db')
 const pending = task(db, 1)
 
+async function settle(): Promise<void> {
+  for (let turn = 0; turn < 20; turn += 1) await setImmediate()
+}
+
 async function runScheduler(t: TestContext, store: Store): Promise<void> {
   const scheduler = createScheduler({ store, clock: store.clock, logger: silentLogger })
   t.after(() => scheduler.stop())
   await scheduler.start()
-  for (let turn = 0; turn < 20; turn += 1) await setImmediate()
+  await settle()
 }
 
 const RACES: readonly (readonly [string, Partial<Volume>, string])[] = [
@@ -38,6 +42,21 @@ for (const [event, change, nodeId] of RACES)
       nodeId,
     )
   })
+
+test('a task that waits for its data is assigned when that data is back', async (t) => {
+  const store = await storeWith({
+    services: [db],
+    tasks: [pending],
+    volumes: [volume('data@a', { db: [1] }, { missing: true })],
+  })
+  await runScheduler(t, store)
+  await store.update((view) => view.update('volume', { ...view.get('volume', 'data@a')!, missing: false }))
+  await settle()
+  assert.equal(
+    store.view((view) => view.get('task', pending.id)?.nodeId),
+    'a',
+  )
+})
 
 test('of two servers that wait together for one database on a file server, only one gets a node', async (t) => {
   const driverOptions = { type: 'nfs', device: ':/db', o: 'addr=192.0.2.9' }

@@ -9,6 +9,7 @@ import { StartRestoreRequest, type StartedRestore } from '../../../../../proto/g
 import {
   ApiSettings,
   DataPlace,
+  OperationPhase,
   PointGoal,
   PointResult,
   PointState,
@@ -462,26 +463,42 @@ test('whatever interrupts a rollback with data, code and all volumes end at the 
   await fc.assert(property, { numRuns: 12, seed: 1, endOnFailure: true })
 })
 
-test('a stack with a route and a migration gets fresh data from another stack', async () => {
+const withMedia = (name: string): StackSketch => ({
+  name,
+  services: {
+    web: { host: `${name}.test`, uploads: [`${name}_media`], needs: { migrate: 'COMPLETED' } },
+    migrate: { replicas: 'job' },
+  },
+})
+
+/** Deploys two stacks, and begins a release that gives `staging` the data of `shop`. */
+async function beginCopy() {
   const scene = await ReleaseScene.start(1, volumeWorkers())
   respondToOrders(scene, undefined)
   await scene.enableHttp()
-  const toStack = (name: string): StackSketch => ({
-    name,
-    services: {
-      web: { host: `${name}.test`, uploads: [`${name}_media`], needs: { migrate: 'COMPLETED' } },
-      migrate: { replicas: 'job' },
-    },
-  })
   for (const name of ['shop', 'staging']) {
-    await scene.deploy(toStack(name))
+    await scene.deploy(withMedia(name))
     const labels = { [STACK_LABEL]: name }
     await scene.write((view) => view.update('volume', { ...volumeOf(scene, `${name}_media`), labels }))
   }
-  const request = { ...toStack('staging'), dataFrom: 'shop' }
-  const { State, Error, Steps } = await scene.deploy(await scene.accept(request, 'replace-data:staging'))
+  const request = await scene.accept({ ...withMedia('staging'), dataFrom: 'shop' }, 'replace-data:staging')
+  return { scene, release: await scene.begin(request) }
+}
+
+test('a stack with a route and a migration gets fresh data from another stack', async () => {
+  const { scene, release } = await beginCopy()
+  const { State, Error, Steps } = await scene.end(release)
   assert.equal(State, 'complete', Error)
   assert.deepEqual(Steps.map(({ Name }) => Name).slice(-3, -1), ['staging_migrate', 'staging_web'])
+})
+
+test('no migration runs on the earlier data of a stack whose copy has failed', async () => {
+  const { scene, release } = await beginCopy()
+  const earlierStarts = scene.starts.length
+  while (volumeOf(scene, 'staging_media').operation === undefined) await scene.run(10)
+  await scene.write((view) => abortOperation(view, volumeOf(scene, 'staging_media').operation!.id, 'no space', 0))
+  assert.match((await scene.end(release)).Error ?? '', /no space/)
+  assert.deepEqual(scene.starts.slice(earlierStarts), [])
 })
 
 test('a rollback with data to a release from before an adoption restores the adopted volume', async () => {
@@ -678,4 +695,40 @@ test('the consent to leave another mount does not let the database start empty',
 test('a release to an older version of a database needs consent', async () => {
   const scene = await startShop()
   await assert.rejects(scene.begin(version(1, { db: { image: 'postgres:15' } })), { code: 'not-confirmed' })
+})
+
+test('a rollback with data stops nothing before its data is staged, and exchanges it only after all tasks have ended', async () => {
+  const scene = await startShop()
+  await scene.deploy(version(2))
+  const release = await scene.begin(WITH_DATA)
+  const isStaged = (): boolean => {
+    const { operation, epoch } = volumeOf(scene, 'shop_db')
+    return epoch > 0 || operation?.done === true || (operation?.phase ?? 0) > OperationPhase.PREPARING
+  }
+  while (volumeOf(scene, 'shop_db').epoch === 0) {
+    if (!isStaged()) assert.ok([...scene.view.list('service')].every(({ suspended }) => suspended !== true))
+    if (volumeOf(scene, 'shop_db').operation?.phase === OperationPhase.STOPPING)
+      assert.deepEqual(scene.listRunning(), [])
+    assert.equal((await scene.get(release)).State, 'running')
+    await scene.run(20)
+  }
+})
+
+test('a database gets another image only when its node is ready to take a point before that image starts', async () => {
+  let state: PointState = PointState.WORKING
+  const scene = await startShop({}, () => PointResult.create({ state }))
+  await scene.begin(version(1, { db: { image: 'postgres:16.9' } }))
+  await scene.run(10_000)
+  assert.equal(scene.imageOf('shop_db'), 'postgres:16')
+  state = PointState.READY
+  await scene.cluster.clock.runUntil(() => scene.imageOf('shop_db') !== 'postgres:16', 5_000)
+  const { goal, image } = volumeOf(scene, 'shop_db').pointOrder!
+  assert.deepEqual([scene.imageOf('shop_db'), goal, image], ['postgres:16.9', PointGoal.TAKE_AT_START, 'postgres:16.9'])
+})
+
+test('the first task of a database learns of the files that it has created, so that its restarts check them', async () => {
+  const scene = await startReportedShop()
+  await scene.run(3_000)
+  const { taskId } = scene.running('shop_db')[0]!
+  assert.equal(scene.view.get('task', taskId)?.earlierDatabase?.version, '16')
 })
