@@ -416,7 +416,7 @@ export interface TaskEndpoint {
   readonly isRestarting?:
     | boolean
     | undefined;
-  /** It is ready, but its machine shuts down. It counts as serving only while no other task of its service is. */
+  /** It could serve, but its machine shuts down. It counts as serving only while no other task of its service is. */
   readonly isLastResort?:
     | boolean
     | undefined;

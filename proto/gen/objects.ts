@@ -1816,7 +1816,7 @@ export interface TaskStatus {
     | TaskLinks
     | undefined;
   /**
-   * Only with `Task.supervision`. Such a task is RUNNING while it is ready for traffic, and returns to STARTING when it
+   * Only with `Task.supervision`. Such a task is RUNNING while its process is ready, and returns to STARTING when it
    * is not.
    */
   readonly process?: ProcessStatus | undefined;

@@ -1,5 +1,5 @@
 /**
- * Finds the planned gaps of services: the time from the orderly stop of the last task until the next one is ready.
+ * Finds the planned gaps of services: the time from the orderly stop of the last task until the next one serves.
  * A route's requests are held during a gap of its own service, or of a service that it needs.
  */
 import type { HttpService } from '../../proto/gen/dispatcher.ts'

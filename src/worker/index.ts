@@ -3,9 +3,10 @@
  *
  * Guarantees:
  * - Tasks keep running while no manager responds, also across restarts of the process. Their status is reported later.
- * - A task runs at most once on this node, and its state only advances. Assignments older than the last accepted ones
- *   are refused.
- * - The worker never writes secrets or registry credentials to the disk.
+ * - A task's state only advances, with three exceptions. A supervised task returns to STARTING when it cannot serve,
+ *   and to READY when it is halted. A user can revive one that has ended (docs/design/stops.md).
+ * - Assignments older than the last accepted ones are refused.
+ * - The worker never writes secrets or registry credentials to the disk (`dependencies/`, `state/agent-store.ts`).
  * - A task starts only after the data plane has the network state that was assigned with it.
  *
  * Callers must:

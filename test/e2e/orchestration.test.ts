@@ -68,7 +68,7 @@ test('replicas are spread by label first, and respect the limit per node', async
     [ids[2]],
   )
   await m1.docker('node', 'update', '--label-add', 'zone=a', 'w2')
-  await eventually('the task to be evicted', async () => (await nodesOf('engine')).length === 0)
+  await eventually('the task to leave its node', async () => (await nodesOf('engine')).length === 0)
   await says('engine', /constraint node\.labels\.zone!=a not satisfied on 3 nodes/)
   await remove('zones', 'capped', 'engine')
 })

@@ -1,4 +1,4 @@
-/** Checks a task's database before the task becomes ready, and reports the data locations of running tasks. */
+/** Checks a task's database before the task is prepared or started, and reports the data locations of running tasks. */
 import { isDeepStrictEqual } from 'node:util'
 import { DataPlace, type Task } from '../../../proto/gen/objects.ts'
 import type { PlaceReport } from '../../../proto/gen/volumes.ts'

@@ -1,8 +1,11 @@
 /**
  * The leader's loops that create, replace and remove tasks, so that each service matches its spec.
  *
+ * Begin with `slot/index.ts`, which decides on one slot, and `service-loop.ts`, which runs that for a whole service.
+ * `update.ts` paces a rolling update, and decides on its rollback. docs/design/slots.md has the whole picture.
+ *
  * They need no state besides the store, so a new leader can continue at any time. A slot never has two tasks that are
- * both meant to stay. A task that receives connections leaves the load balancers before it is stopped.
+ * both meant to stay. A task that receives connections is withdrawn before it is halted or terminated.
  *
  * They create tasks in state NEW, set `desiredState` and `withdrawing`, and set the states REJECTED and ORPHANED. They
  * also write the update status of a service, and its spec in an automatic rollback or a change of containment.
@@ -34,7 +37,7 @@ export interface OrchestrationComponents extends LoopComponents {
   readonly usage?: ClusterUsage
 }
 
-/** Returns all loops. Start them together on a new leader. */
+/** Returns all loops except `ShutdownLoop`. Start them together on a new leader. */
 export function createOrchestration(components: OrchestrationComponents): readonly LeaderLoop[] {
   const { usage } = components
   return [

@@ -1,4 +1,4 @@
-/** Chooses the ports that tell whether a task without a health check is ready for requests. */
+/** Chooses the ports that tell whether a task without a health check can serve. */
 import type { ReadyPorts, Service, ServiceSpec } from '../../../proto/gen/objects.ts'
 import { listRoutedPorts, listTargetPorts } from '../../shared/http-routes/index.ts'
 

@@ -47,8 +47,9 @@ const SLOT_CHANGES = 50
 
 interface ServiceState extends ServiceSlots {
   readonly id: string
-  readonly dirty: Set<SlotKey>
-  /** All slots must be checked, but `dirty` does not contain them yet. */
+  /** The slots on which the loop has to decide again. */
+  readonly undecided: Set<SlotKey>
+  /** All slots must be checked, but `undecided` does not contain them yet. */
   unread: boolean
   specVersion: number | undefined
   iteration: number | undefined
@@ -111,11 +112,11 @@ class ServiceLoop extends RoundLoop {
 
   #onTask({ type, object: task }: Change<'task'>): void {
     if (this.#components.store.view((view) => this.#mode.followsTask?.(task, view)) === true)
-      for (const each of this.#services.values()) this.#markDirty(each, task.nodeId)
+      for (const each of this.#services.values()) this.#markUndecided(each, task.nodeId)
     const state = this.#services.get(task.serviceId)
     if (state === undefined) return
     const key = this.#mode.keyOf(task)
-    this.#markDirty(state, key)
+    this.#markUndecided(state, key)
     if (state.progress === undefined) return
     const service = this.#components.store.view((view) => view.get('service', task.serviceId))
     if (service === undefined) return
@@ -142,7 +143,7 @@ class ServiceLoop extends RoundLoop {
 
   #onNode(change: Change<'node'>): void {
     const { object: node } = change
-    if (this.#mode.followsNode(change)) for (const state of this.#services.values()) this.#markDirty(state, node.id)
+    if (this.#mode.followsNode(change)) for (const state of this.#services.values()) this.#markUndecided(state, node.id)
     if (!changesItsTasks(change)) return
     this.#markTasks(this.#components.store.view((view) => [...view.tasks({ nodeId: node.id })]))
   }
@@ -156,7 +157,7 @@ class ServiceLoop extends RoundLoop {
   #markTasks(tasks: readonly Task[]): void {
     for (const task of tasks) {
       const state = this.#services.get(task.serviceId)
-      if (state !== undefined) this.#markDirty(state, this.#mode.keyOf(task))
+      if (state !== undefined) this.#markUndecided(state, this.#mode.keyOf(task))
     }
   }
 
@@ -165,12 +166,12 @@ class ServiceLoop extends RoundLoop {
     const state = this.#services.get(serviceId)
     if (state === undefined) return
     if (slot === undefined) this.#queue.add(serviceId)
-    else this.#markDirty(state, slot)
+    else this.#markUndecided(state, slot)
     this.wake()
   }
 
-  #markDirty(state: ServiceState, key: SlotKey): void {
-    state.dirty.add(key)
+  #markUndecided(state: ServiceState, key: SlotKey): void {
+    state.undecided.add(key)
     this.#queue.add(state.id)
   }
 
@@ -251,18 +252,18 @@ class ServiceLoop extends RoundLoop {
 
   #readKeys(view: WriteView, service: Service, state: ServiceState): void {
     state.unread = false
-    const { occupied, active, outdated, incoming, queued, busy, places, dirty } = state
+    const { occupied, active, outdated, incoming, queued, busy, places, undecided } = state
     for (const kept of [occupied, active, outdated, incoming, queued, busy, places]) kept.clear()
     state.lowestFree = 1
-    for (const task of view.tasks({ serviceId: service.id })) dirty.add(this.#mode.keyOf(task))
-    for (const key of this.#mode.extraKeys(view)) dirty.add(key)
+    for (const task of view.tasks({ serviceId: service.id })) undecided.add(this.#mode.keyOf(task))
+    for (const key of this.#mode.extraKeys(view)) undecided.add(key)
   }
 
   #decideSlots(view: WriteView, service: Service, state: ServiceState, budget: Budget): boolean {
     const context = this.#context(view, service)
-    for (const key of state.dirty) {
+    for (const key of state.undecided) {
       if (isSpent(budget)) return false
-      state.dirty.delete(key)
+      state.undecided.delete(key)
       this.#applyDecision(context, state, key, this.#mode.decide(context, key, false), budget)
     }
     return true
@@ -393,7 +394,7 @@ function changesWhatMayRun(before: Service, after: Service): boolean {
 function newState(id: string): ServiceState {
   return {
     id,
-    dirty: new Set(),
+    undecided: new Set(),
     occupied: new Set(),
     places: new Map(),
     active: new Set(),

@@ -1,6 +1,6 @@
 /**
  * Completes the withdrawal of tasks. Their endpoints have already left the load balancers. When every node with a
- * session has applied that, or after two seconds, the task gets the desired state that stops it.
+ * session has applied that, or after two seconds, the task is halted or terminated.
  * The phases of a `Handover` wait for the nodes in the same way. An optional move is not urgent, so it also waits for
  * requests.
  */

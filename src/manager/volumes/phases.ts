@@ -125,7 +125,7 @@ function hasFailedOn(task: Task, { nodeId, startedAtMs }: VolumeOperation): bool
 }
 
 /**
- * Returns the running tasks whose replacements are not ready on the target node. Stopping these tasks now would
+ * Returns the running tasks whose replacements are not prepared on the target node. Stopping these tasks now would
  * lengthen the downtime.
  */
 export function unpreparedTasks(

@@ -108,7 +108,7 @@ function listTargets(service: Services[number], endpoints: Endpoints): readonly 
   if (mode === 'vip' && virtualAddress !== '') targets.push({ address: virtualAddress, backends })
   for (const { address, leadsToService } of slotAddresses) {
     const replica = endpointsAt(endpoints, address).at(-1)
-    // A replica that is not ready may need the calls of its peers to become so.
+    // A replica that does not serve yet may need the calls of its peers to become healthy.
     if (replica?.serving === true || replica?.isRunning === true) continue
     const substitutes = leadsToService ? backends : []
     const isVacant = replica === undefined || replica.isIdle === true

@@ -10,7 +10,7 @@ export function toDetailedState({ State, Process }: Status): string {
   return Process?.Phase === 'down' && Process.LastExit ? 'restarting' : State
 }
 
-/** Returns true if a command can run in the task, even if the task is not ready for traffic. */
+/** Returns true if a command can run in the task, even if the task is not serving. */
 export function hasRunningProcess({ State, Process }: Status): boolean {
   return State === 'running' || (State === 'starting' && Process !== undefined && Process.Phase !== 'down')
 }

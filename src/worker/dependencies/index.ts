@@ -1,8 +1,9 @@
 /**
- * Holds the secrets, configs and registry credentials of this node's tasks, in memory only.
+ * Holds the secrets and configs of this node's tasks in memory, and knows which tasks lack their registry credentials.
+ * Of these three, only configs are also written to the disk (`state/agent-store.ts`).
  *
  * After a restart, secrets and credentials are missing until a manager has sent them. Tasks that need them wait here.
- * When a manager withdraws an object, it is removed immediately.
+ * An object that is no longer assigned to this node is removed immediately.
  */
 import type { Config, Secret, Task } from '../../../proto/gen/objects.ts'
 import { Waiters } from '../../shared/base/waiters.ts'

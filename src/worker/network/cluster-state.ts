@@ -103,7 +103,7 @@ function withLastResorts(endpoints: readonly TaskEndpoint[]): readonly TaskEndpo
 }
 
 /**
- * Lets the running tasks of a service serve while none of them is ready. The members of a cluster become healthy only
+ * Lets the running tasks of a service stand in while none of them serves. The members of a cluster become healthy only
  * once they reach each other.
  */
 function withFallback(endpoints: readonly TaskEndpoint[]): readonly TaskEndpoint[] {
@@ -277,7 +277,7 @@ export const toHttpEndpoint = memoize(({ name, taskId, version, address }: TaskE
 }))
 
 /**
- * Returns whether a task of a service that scales to zero has become ready. Requests may be waiting for it, so the
+ * Returns whether a task of a service that scales to zero has begun to serve. Requests may be waiting for it, so the
  * worker tells the proxy immediately, without waiting until the kernel is programmed. That is safe, because the proxy
  * checks such a task before it uses it.
  */

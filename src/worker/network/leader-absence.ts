@@ -1,7 +1,7 @@
 /** Notices that a node has been without a leader for longer than an election takes. */
 import type { Clock, Timer } from '../../shared/base/clock.ts'
 
-/** During an election, the HTTP proxy must keep holding the requests for a task that is not ready. */
+/** During an election, the HTTP proxy must keep holding the requests for a task that is not serving. */
 const ELECTION_MS = 10_000
 
 export class LeaderAbsence {

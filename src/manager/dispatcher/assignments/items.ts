@@ -165,7 +165,7 @@ export function toEndpoint(
     address,
     name: containerName(task),
     aliases: attachment.aliases,
-    ...describeReadiness(task, node, ingress),
+    ...describeServing(task, node, ingress),
     ...(ingress && isReplaced && { isReplaced }),
     ...(ingress && { version: toVersion(task) }),
     ...(!ingress && isIdle(task) && { isIdle: true }),
@@ -176,7 +176,7 @@ export function toEndpoint(
   }
 }
 
-function describeReadiness(
+function describeServing(
   task: Task,
   node: Node | undefined,
   ingress: boolean,

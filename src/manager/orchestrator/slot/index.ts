@@ -1,5 +1,5 @@
 /**
- * Decides on one slot of a service: which task stays, which ones stop, and when a replacement may start. Pure.
+ * Decides on one slot of a service: which task stays, which are terminated, and when a replacement may start. Pure.
  * docs/design/slots.md states the invariants, and works through an example.
  *
  * The decision has three stages. `roles.ts` gives each task a role. `findState` derives the slot's state from the
@@ -15,7 +15,7 @@ import { isUnplaced, newestFirst, stateOf } from '../../task-rules/task-life.ts'
 import { terminationStep, type StoreStep } from '../steps.ts'
 import type { SlotDecision, SlotInput } from './contract.ts'
 import { assertInvariants } from './invariants.ts'
-import { createReplacement, findCause, mayReplace, needsTurn, showsReadinessBySockets } from './replacement.ts'
+import { createReplacement, findCause, mayReplace, needsTurn, needsSocketCount } from './replacement.ts'
 import { assignRoles, isServing, mayReturn, type Roles } from './roles.ts'
 import { decideSuccession } from './succession.ts'
 import { earliest, findServingDeadlineMs } from './waits.ts'
@@ -156,7 +156,7 @@ function decideReplacing(cause: Task, input: SlotInput, roles: Roles): SlotDecis
   const delayMs = isCurrent && roles.failed.includes(cause) ? restartDelayMs(cause) : lostNodesDelayMs(lostNodes)
   const create = createReplacement(input, { cause: isCurrent ? cause : undefined, delayMs, lostNodes })
   const counts = roles.leaving
-    .filter((task) => task.reportsSockets !== true && showsReadinessBySockets(task, input))
+    .filter((task) => task.reportsSockets !== true && needsSocketCount(task, input))
     .map(({ id }): StoreStep => ({ type: 'count-sockets', taskId: id }))
   return {
     ...UNCHANGED,

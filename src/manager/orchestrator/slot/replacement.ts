@@ -55,7 +55,7 @@ export function needsTurn(task: Task, input: SlotInput): boolean {
  * Returns true if only its sockets can tell when the successor of a task that leaves is serving. Otherwise the next
  * replica would leave while that server still starts.
  */
-export function showsReadinessBySockets(task: Task, input: SlotInput): boolean {
+export function needsSocketCount(task: Task, input: SlotInput): boolean {
   const mustLeave = isServing(task, input) && input.departureOf(task) !== undefined
   return mustLeave && !input.job && mayGetConnections(task) && task.readyPorts === undefined
 }
@@ -99,7 +99,7 @@ function mustWait(input: SlotInput): boolean {
   return input.tasks.some(
     (task) =>
       // The scheduler may place the replacement on the node that has just returned. It must not start there unasked.
-      mayReturn(task, input) || showsReadinessBySockets(task, input) || (!input.startFirst && isInTheWay(task, input)),
+      mayReturn(task, input) || needsSocketCount(task, input) || (!input.startFirst && isInTheWay(task, input)),
   )
 }
 

@@ -25,7 +25,7 @@ export interface Roles {
   readonly failed: readonly Task[]
   /** Is on a node that is down or removed, and is not tied to it by its data. */
   readonly lost: readonly Task[]
-  /** Must stop now: it has lost its volumes, needs a fresh container, or is old code that no update replaces. */
+  /** Is terminated now: it has lost its volumes, needs a fresh container, or is old code that no update replaces. */
   readonly unusable: readonly Task[]
   /** Has failed during preparation, before its restart delay ended. It is replaced only after the delay. */
   readonly delayed: readonly Task[]
@@ -91,7 +91,7 @@ function isSuperseded(task: Task, { tasks, standingOf }: SlotInput): boolean {
   return replacements.some((each) => each.nodeId !== task.nodeId && standingOf(each) !== 'without-data')
 }
 
-/** Returns true if the task gets traffic, and nothing has told it to stop. */
+/** Returns true if the task gets traffic, and has not been withdrawn, halted or terminated. */
 export function isServing(task: Task, { nodeOf }: Pick<SlotInput, 'nodeOf'>): boolean {
   const node = nodeOf(task)
   if (isLost(node) || hasAnnouncedShutdown(node) || hasStaleStatus(task, node)) return false

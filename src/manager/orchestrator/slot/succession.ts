@@ -1,8 +1,8 @@
 /**
  * Decides how the task that stays takes over from the other tasks of its slot.
  *
- * With stop-first, the new task is prepared, then the old one stops, and then the new one starts. With start-first, the
- * old task stops when the new one is serving.
+ * With stop-first, the new task is prepared, then the old one is terminated, and then the new one starts. With
+ * start-first, the old task is terminated when the new one is serving.
  */
 import { TaskState, type Task } from '../../../../proto/gen/objects.ts'
 import { isHeldBack } from '../../../shared/service-spec/databases.ts'
@@ -95,7 +95,7 @@ function awaitsVolumes(old: Task, kept: Task, { nodeOf }: SlotInput): boolean {
 }
 
 /**
- * Returns true if the old task should stop although the new one has no node. That helps if the old task holds the room
+ * Returns true if the old task should be terminated although the new one has no node. That helps if it holds the room
  * that the new one needs. Otherwise it would only leave the slot without a running task.
  */
 function mayMakeRoom(old: Task, kept: Task, input: SlotInput): boolean {
