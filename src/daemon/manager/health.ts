@@ -39,6 +39,11 @@ export class ManagerHealth {
     return this.#knownFaults
   }
 
+  /** Asks the process now. `trouble` shows a hang only after a minute, when the connection has failed. */
+  async responds(): Promise<boolean> {
+    return (await this.#fetchFaults().catch(ignoreFailedRequest)) !== undefined
+  }
+
   noteCrash(crash: Crash | undefined): void {
     if (crash === undefined) return
     this.#lastCrash = { text: crash.text, untilMs: Infinity }

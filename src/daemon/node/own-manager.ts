@@ -71,6 +71,11 @@ export class OwnManager {
     return this.#supervisor.health.listFaults()
   }
 
+  /** See `ManagerHealth.responds`. */
+  responds(): Promise<boolean> {
+    return this.#supervisor.health.responds()
+  }
+
   /** See `ManagerHealth.trouble`. '' while the manager is locked, because then that is what a user must hear. */
   get trouble(): string {
     return this.#supervisor.state?.phase === ManagerPhase.LOCKED ? '' : this.#supervisor.health.trouble

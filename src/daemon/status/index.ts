@@ -153,7 +153,7 @@ class ClusterStatus {
     const response = ask(AbortSignal.any([signal, givenUp.signal]))
     try {
       while (!(await endsWithin(this.#basics.clock, REPORTS_TIMEOUT_MS + ELECTION_WAIT_MS, response)))
-        if (this.#isManagerFailing()) return undefined
+        if (this.#isManagerFailing() || !(await this.#needs.swarm.manager.responds())) return undefined
       return await response
     } catch (error) {
       if (!this.#isManagerFailing()) throw error
