@@ -18,7 +18,7 @@ import {
   unavailable,
   notImplemented,
 } from '../shared/base/errors.ts'
-import { findBug, type Faults } from '../shared/base/faults.ts'
+import { isBug, type Faults } from '../shared/base/faults.ts'
 import type { Logger } from '../shared/base/logger.ts'
 import { authorize, type Authorization } from './authorization.ts'
 import { ConnectionLimit } from './connections.ts'
@@ -272,7 +272,7 @@ async function handle(
     const facts = { method: exchange.method, path: exchange.path, status, message }
     // If the client has closed the connection, errors that follow from this are not failures.
     if (exchange.signal.aborted || response.destroyed) logger.debug(facts, 'client disconnected')
-    else if (findBug(error)) faults.note({ part: 'API' }, error)
+    else if (isBug(error)) faults.note({ part: 'API' }, error)
     else if (isInternalFailure(error, status)) logger.error({ ...facts, error }, 'request failed')
     else logger.debug(facts, 'request refused')
     observer?.ended({ status, error })

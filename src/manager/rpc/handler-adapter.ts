@@ -11,7 +11,7 @@ import type {
   UntypedHandleCall,
 } from '@grpc/grpc-js'
 import { EssaimError, messageOf } from '../../shared/base/errors.ts'
-import { findBug, type Faults } from '../../shared/base/faults.ts'
+import { isBug, type Faults } from '../../shared/base/faults.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import { ALLOW_STALE_KEY, onlyReads, refusal, ruleOf } from '../../shared/peer/authorisation.ts'
 import type {
@@ -235,7 +235,7 @@ export function logFailure(
   { logger, faults, mayWarn }: ServingComponents,
 ): void {
   const facts = { ...call, error: messageOf(error) }
-  if (findBug(error)) faults.note({ part: 'handling of calls' }, error)
+  if (isBug(error)) faults.note({ part: 'handling of calls' }, error)
   else if (!(error instanceof EssaimError) || error.class === 'internal')
     logger.error({ ...facts, error }, 'call failed')
   else if (!isRefusal(error)) logger.debug(facts, 'call failed')

@@ -4,7 +4,7 @@ import type { Socket } from 'node:net'
 import type { TLSSocket } from 'node:tls'
 import type { Clock } from '../base/clock.ts'
 import { EssaimError, hasClass, messageOf, notImplemented, unauthenticated } from '../base/errors.ts'
-import { findBug, type Faults } from '../base/faults.ts'
+import { isBug, type Faults } from '../base/faults.ts'
 import type { Logger } from '../base/logger.ts'
 import { refusal } from './authorisation.ts'
 import { findCall, parseRequest, type CallName, type StreamName } from './calls/index.ts'
@@ -106,7 +106,7 @@ export class PeerServer {
     } catch (error) {
       const isExpected = error instanceof EssaimError || closed.signal.aborted
       const facts = { nodeId: this.#identities.get(socket)?.nodeId, error: messageOf(error) }
-      if (findBug(error) && !closed.signal.aborted) faults.note({ part: 'handling of calls from other nodes' }, error)
+      if (isBug(error) && !closed.signal.aborted) faults.note({ part: 'handling of calls from other nodes' }, error)
       else logger[isExpected ? 'debug' : 'warn'](facts, 'a call of another node failed')
       // In an open stream, an error frame would look like data.
       if (accepted.has(socket)) socket.destroy()
