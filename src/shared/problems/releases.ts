@@ -69,8 +69,11 @@ const ATTRIBUTABLE_KINDS: readonly string[] = [
 const MACHINE_CAUSES: readonly string[] = ['node-down', 'node-fault', 'disk-full', 'volume-unavailable']
 
 /** If the finding's stack has had a release shortly before, adds that release and the way back to the advice. */
-export function withRecentRelease({ releases, nowMs }: StatusFacts, finding: ProblemFinding): ProblemFinding {
+export function withRecentRelease({ releases, services, nowMs }: StatusFacts, finding: ProblemFinding): ProblemFinding {
   if (!ATTRIBUTABLE_KINDS.includes(finding.kind) || MACHINE_CAUSES.includes(finding.causeCode ?? '')) return finding
+  // No release has changed a setup that fails when it is repeated, and a rollback would not run it.
+  const isRepeated = services.some(({ service }) => service.id === finding.subject?.id && service.isRepeated === true)
+  if (finding.kind === 'job-failed' && isRepeated) return finding
   const release = releases.find(({ stack }) => stack === finding.subject?.stack)
   if (release?.state !== ReleaseState.COMPLETE) return finding
   const { stack, number, user, origin, meta, createdAtMs, endedAtMs } = release

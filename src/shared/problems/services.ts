@@ -13,7 +13,7 @@ import { findBlockingCondition } from '../causes/conditions.ts'
 import { findTaskError, formatLastingError, toPublicError, isQuoting } from '../causes/task-sentences.ts'
 import { findTaskCause, findFailedTaskId, lackedMemory } from '../causes/tasks.ts'
 import { isHeldBack } from '../service-spec/databases.ts'
-import { isFinished, isUnhealthy, listRuns } from '../service-spec/process.ts'
+import { hasHadLastRun, isFinished, isUnhealthy, listRuns } from '../service-spec/process.ts'
 import { stackOf } from '../base/stack-labels.ts'
 import { listConditionCauses } from './conditions.ts'
 import type { StatusFacts, CheckedService } from './facts.ts'
@@ -73,7 +73,8 @@ function isNodeToBlame({ status }: Task): boolean {
 export function findServiceProblem(facts: StatusFacts, subject: CheckedService): ProblemFinding | undefined {
   const diagnosis = subject.isJob
     ? findFailedJob(facts, subject)
-    : (findPausedUpdate(facts, subject) ??
+    : (findFailedRepeat(subject) ??
+      findPausedUpdate(facts, subject) ??
       findCrashLoop(facts, subject) ??
       findUnhealthy(facts, subject) ??
       findMissingReplicas(facts, subject))
@@ -125,6 +126,23 @@ function findFailedJob(facts: StatusFacts, { service, slots }: CheckedService): 
   const task = slot.find(isStuck)
   const causes = listSlotCauses(facts, slot)
   return task && { kind: 'job-failed', critical: false, text: 'cannot start', task, sinceMs: toCreatedMs(task), causes }
+}
+
+/** A setup that has finished once often fails when a command repeats it. That takes nothing down. */
+function findFailedRepeat({ service, slots }: CheckedService): Diagnosis | undefined {
+  const lastRuns = slots.flatMap((tasks) => tasks.slice(0, 1))
+  const task = lastRuns.every(hasHadLastRun) ? lastRuns.find(hasFailed) : undefined
+  if (task === undefined) return undefined
+  const { name } = toServiceSubject(service)
+  const advice = `Read "essaim service logs ${name}"; if it must run only once, put it under profiles`
+  return {
+    kind: 'job-failed',
+    critical: false,
+    text: 'has failed to repeat its run',
+    task,
+    sinceMs: toChangedMs(task),
+    advice,
+  }
 }
 
 function findPausedUpdate(facts: StatusFacts, { service, slots }: CheckedService): Diagnosis | undefined {

@@ -2,6 +2,7 @@
 import {
   NodeAvailability,
   NodeState,
+  ProcessPhase,
   TaskState,
   type Node,
   type Service,
@@ -171,6 +172,8 @@ export interface Tolerance {
    * for long is restarted only once a minute.
    */
   readonly countsEarlierRestarts?: boolean
+  /** With `countsEarlierRestarts`: no further crash is awaited from a task that waits for its next restart. */
+  readonly isHopeless?: boolean
 }
 
 export interface ObservationContext {
@@ -225,7 +228,7 @@ function findLastCrash(
 /** As `findLastCrash`, for the failures that a task survives: restarts by its node, and a failing health check. */
 function findFailureInPlace(
   [task]: readonly Task[],
-  { sinceMs, crashes, graceUntilMs = 0, countsEarlierRestarts = false }: Tolerance,
+  { sinceMs, crashes, graceUntilMs = 0, countsEarlierRestarts = false, isHopeless = false }: Tolerance,
 ): Task | undefined {
   if (task === undefined) return undefined
   const isCounted = (run: Task): boolean => countsEarlierRestarts || changedAtMs(run) >= sinceMs
@@ -241,7 +244,8 @@ function findFailureInPlace(
   const isAfterGrace = changedAtMs(last) >= graceUntilMs + ATTEMPT_MS
   const hasOwnDelay = task.spec?.restart?.delayNs !== undefined
   const hasHadTime = hasOwnDelay || changedAtMs(last) - changedAtMs(first) >= (crashes - 1) * ATTEMPT_MS
-  return isAfterGrace && hasHadTime ? last : undefined
+  const isStillDown = isHopeless && task.status?.process?.phase === ProcessPhase.DOWN
+  return (isAfterGrace || isStillDown) && hasHadTime ? last : undefined
 }
 
 const phaseSinceMs = (task: Task): number => task.status?.process?.sinceMs ?? changedAtMs(task)

@@ -2,12 +2,14 @@
  * Tracks the services that no release has seen working. A rollback has no version of them to return to, and the next
  * release verifies them again. See docs/design/releases.md#after-a-failure.
  */
-import type { ReleaseService, Service } from '../../../../../proto/gen/objects.ts'
+import { StepKind, StepState } from '../../../../../proto/gen/objects.ts'
+import type { Release, ReleaseService, Service, ServiceSpec } from '../../../../../proto/gen/objects.ts'
 import { nameOf } from '../../../../shared/service-spec/lookups.ts'
 import { failedPrecondition } from '../../../../shared/base/errors.ts'
 import { ISOLATED_FAILURES_LEVEL } from '../../../../shared/base/feature-level.ts'
 import type { ReadView, WriteView } from '../../../store/index.ts'
 import { isFullyStopped } from '../../../task-rules/stops.ts'
+import { contentOf, isSameVersion, isVerified, isWrite, listReleases, specLeftBy } from './records.ts'
 
 export const isolatesFailures = (view: ReadView): boolean =>
   (view.cluster()?.featureLevel ?? 0) >= ISOLATED_FAILURES_LEVEL
@@ -27,6 +29,35 @@ export function readEarlierState(view: ReadView, service: Service | undefined): 
 /** Returns true for an existing service that had no working version before the release. */
 export const lackedWorkingVersion = (entry: EarlierState): boolean =>
   entry.wasStopped === true || entry.wasUnverified === true
+
+/** Returns true if a release that leaves its services has verified this one, although others have failed. */
+export function hasPassed({ steps, skipsRollback }: Release, name: string): boolean {
+  const done = steps.filter(({ state }) => state === StepState.DONE)
+  const hasWatched = done.some(({ kind }) => kind === StepKind.WATCH)
+  return skipsRollback === true && hasWatched && done.some((step) => step.name === name && isWrite(step))
+}
+
+/** Returns the services whose new versions have passed in a release that leaves its services. */
+export function listLiveChanges(view: ReadView, release: Release): readonly string[] {
+  return contentOf(view, release)
+    .services.filter(({ preStartOf, spec, before }) => preStartOf === '' && !isSameVersion(spec, before))
+    .map(({ name }) => name)
+    .filter((name) => hasPassed(release, name))
+}
+
+/**
+ * Returns the spec that the service would have if each of its failures had been rolled back. Undefined if no release
+ * has seen it working.
+ */
+export function findWorkingSpec(view: ReadView, stack: string, service: Service): ServiceSpec | undefined {
+  if (service.unverified === undefined) return service.spec
+  const name = nameOf(service)
+  const isDone = ({ steps }: Release): boolean =>
+    steps.some((step) => step.name === name && isWrite(step) && step.state === StepState.DONE)
+  const release = listReleases(view, stack).find((each) => isVerified(each) || isDone(each))
+  const entry = release && contentOf(view, release).services.find((each) => each.name === name)
+  return entry && specLeftBy(release, entry)
+}
 
 export function markUnverified(view: WriteView, serviceId: string, { wasInterrupted = false } = {}): void {
   const service = view.get('service', serviceId)

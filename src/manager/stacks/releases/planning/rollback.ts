@@ -1,5 +1,11 @@
 /** Turns an earlier release into the request of a new one. */
-import { ReleaseOrigin, ReleaseState, type FileReference, type Release } from '../../../../../proto/gen/objects.ts'
+import {
+  ReleaseOrigin,
+  ReleaseState,
+  StepState,
+  type FileReference,
+  type Release,
+} from '../../../../../proto/gen/objects.ts'
 import type { ReleaseContent, ReleaseService, Service, ServiceSpec } from '../../../../../proto/gen/objects.ts'
 import { DesiredStack, type RollbackTarget } from '../../../../../proto/gen/releases.ts'
 import { nameOf, imagesIn } from '../../../../shared/service-spec/lookups.ts'
@@ -24,8 +30,9 @@ import { findDataTarget, getsItsFiles, planDataRollback } from './data-rollback.
 import { baseNameOf, findCurrentVersion, referencesOf } from './files.ts'
 import { withCurrentSlotVolumes } from './slot-volumes.ts'
 import { contentOf, findService, isInProgress, isSameVersion, listReleases } from '../model/records.ts'
-import { isPreparatory, isVerified, specLeftBy, stackOfSpec } from '../model/records.ts'
+import { isPreparatory, isVerified, isWrite, specLeftBy, stackOfSpec } from '../model/records.ts'
 import { replicasOf, runsOnce, sharesData, withContainer, withManualScaling } from '../model/specs.ts'
+import { listLiveChanges } from '../model/unverified.ts'
 import { planRollbackValues } from './variables/keep.ts'
 import { listFiles, type NewPayloads } from './variables/payloads.ts'
 import { createValueCheck } from './variables/undo.ts'
@@ -135,9 +142,24 @@ function refuseSameCode(draft: Draft, target: Release, entries: readonly Entry[]
 }
 
 /** Asks before a rollback to an incomplete release, because users misread "rollback 5" as "undo release 5". */
-function askAboutIncomplete(draft: Draft, { number, state }: Release): void {
+function askAboutIncomplete(draft: Draft, target: Release): void {
+  const { view } = draft.writer
+  const { number, state } = target
   if (state === ReleaseState.COMPLETE) return
+  if (hasLiveChanges(view, target) && !bringsFailureBack(view, target)) return
   draft.report({ kind: 'incomplete-release', release: number, hasFailed: state === ReleaseState.FAILED })
+}
+
+/** While a side service crashes, each release fails. Those whose changes went live are still versions of the stack. */
+const hasLiveChanges = (view: ReadView, release: Release): boolean =>
+  !isPreparatory(release) && listLiveChanges(view, release).length > 0
+
+/** Returns true if a service that has failed or was held back in the release has another version now. */
+function bringsFailureBack(view: ReadView, release: Release): boolean {
+  const unproven = release.steps.filter((step) => isWrite(step) && step.state !== StepState.DONE)
+  return contentOf(view, release)
+    .services.filter(({ name }) => unproven.some((step) => step.name === name))
+    .some(({ name, spec }) => !isSameVersion(spec, findService(view, release.stack, name)?.spec))
 }
 
 /**
@@ -147,8 +169,9 @@ function askAboutIncomplete(draft: Draft, { number, state }: Release): void {
 function askAboutSecondStep(draft: Draft, target: Release): void {
   const { view, stack } = draft.writer
   const [newest, ...earlier] = listReleases(view, stack).filter((release) => !isPreparatory(release))
-  const running = earlier.find(({ state }) => state === ReleaseState.COMPLETE)
-  const hasRolledBack = newest?.state === ReleaseState.FAILED || newest?.state === ReleaseState.CANCELLED
+  const running = earlier.find((release) => isVerified(release) || hasLiveChanges(view, release))
+  const hasFailed = newest?.state === ReleaseState.FAILED || newest?.state === ReleaseState.CANCELLED
+  const hasRolledBack = hasFailed && newest.skipsRollback !== true
   const hasOnlyNewValues = newest?.origin === ReleaseOrigin.VARIABLES
   if (!(hasRolledBack || hasOnlyNewValues) || running === undefined || running.number === target.number) return
   draft.report({
@@ -169,11 +192,12 @@ function chooseTarget(draft: Draft, number: number, oldVariables: boolean): Rele
   // A release without a rollback may have left the earlier specs, but stopped. They are still the ones to return to.
   const newest = releases.find((release) => !isPreparatory(release))
   const isLeftUnfinished = newest?.skipsRollback === true && newest.state !== ReleaseState.COMPLETE
-  const isOther = (release: Release): boolean =>
-    isLeftUnfinished || differs(draft, listRestored(draft, release)) || hasOtherValues(release)
-  const found = releases.find((release) =>
-    number === 0 ? isVerified(release) && isOther(release) : release.number === number,
-  )
+  const isOther = (release: Release): boolean => differs(draft, listRestored(draft, release)) || hasOtherValues(release)
+  const isEarlierVersion = (release: Release): boolean =>
+    isVerified(release)
+      ? isLeftUnfinished || isOther(release)
+      : release !== newest && hasLiveChanges(view, release) && isOther(release)
+  const found = releases.find((release) => (number === 0 ? isEarlierVersion(release) : release.number === number))
   if (found !== undefined && listRestored(draft, found).length === 0) throw refuse(found, 'it has no services')
   if (found !== undefined) return found
   if (releases.length === 0) throw notFound('release-not-found', `stack ${stack} has no releases`)

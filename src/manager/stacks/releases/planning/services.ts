@@ -35,7 +35,7 @@ import { askAboutUsedServices } from './prunes.ts'
 import { planSlotVolumes } from './slot-volumes.ts'
 import { findService, isSameVersion, listReleases, newStep, releaseId } from '../model/records.ts'
 import { isScheduled, listFieldChanges, listSecretValues, replicasOf, runsOnce } from '../model/specs.ts'
-import { readEarlierState } from '../model/unverified.ts'
+import { findWorkingSpec, readEarlierState } from '../model/unverified.ts'
 import { becomesJob, deployService, dropService, keepFinished, readTraits, chooseForceUpdate } from '../model/writes.ts'
 import { planOrder, sortServices, type DesiredService, type Movers, type ServiceOrder } from './service-order.ts'
 import { checkPlacement, listChangedVolumes, listIgnoredPasswords, warnOfFailures } from './service-effects.ts'
@@ -317,7 +317,7 @@ const starting = (Effect: string): TaskImpact => ({ Effect, replacesTasks: false
 const keeping = (Effect: string): TaskImpact => ({ Effect, replacesTasks: false, startsTasks: false })
 
 function findImpact(draft: Draft, entry: DesiredService, current: Service, next: Service): TaskImpact {
-  const { view } = draft.writer
+  const { view, stack } = draft.writer
   const before = current.spec?.task
   const desired = next.spec?.task
   // A new placement alone replaces only the tasks that it excludes.
@@ -338,7 +338,7 @@ function findImpact(draft: Draft, entry: DesiredService, current: Service, next:
   const isInMesh = next.spec?.endpoint?.ports.some(({ mode }) => mode === PublishMode.INGRESS) === true
   const joinsIngress = hasRoutes(next, view) && current.endpoint?.routed !== true && !isInMesh
   // As in Compose, the result of a repeated run does not decide about the deployment, so its step is not watched.
-  const isRepeat = entry.hadFinished === true && isSameVersion(current.spec, next.spec)
+  const isRepeat = entry.hadFinished === true && isSameVersion(findWorkingSpec(view, stack, current), next.spec)
   if (needsNewTasks || joinsIngress) return { ...replacing('replaces its tasks'), startsTasks: !isRepeat }
   if (!isRepeat && (isPaused(current) || observe(view, current).outdated > 0))
     return replacing('continues its unfinished update')
@@ -349,7 +349,8 @@ function findImpact(draft: Draft, entry: DesiredService, current: Service, next:
   const addedReplicas = countReplicas(next) - countReplicas(current)
   const isFinished = hasFinished(view, next)
   if (!isFinished && !isSameTask(before, desired)) return starting('moves the tasks that no longer fit their nodes')
-  const needsVerification = current.unverified !== undefined && !isFinished && observe(view, next).desired > 0
+  const needsVerification =
+    current.unverified !== undefined && !(isFinished && isRepeat) && observe(view, next).desired > 0
   if (addedReplicas !== 0) return (addedReplicas > 0 || needsVerification ? starting : keeping)('adds or removes tasks')
   if (needsVerification) return starting(VERIFIES_AGAIN)
   if (entry.startsEnded === true) return keeping(STARTS_ENDED)

@@ -2,14 +2,14 @@
  * Lets a release continue after a failure that no rollback could repair. Such a failure holds back only the steps that
  * need its service, and fails the release at its end. See docs/design/releases.md#isolated-failures.
  */
-import { FailureAction, StepKind, StepState } from '../../../../../proto/gen/objects.ts'
+import { FailureAction, ReleaseOrigin, StepKind, StepState } from '../../../../../proto/gen/objects.ts'
 import type { ReleaseStep, ServiceSpec } from '../../../../../proto/gen/objects.ts'
 import { findReleaseCause, findRootCode, formatPublicCause } from '../../../../shared/causes/releases.ts'
 import { isTrafficFailure, type ReleaseCause } from '../../../../shared/causes/releases.ts'
 import { isSameService } from '../../../task-rules/same-spec.ts'
 import { findChosenCondition, mayFinish } from '../../../task-rules/servers.ts'
 import { withoutClaimsOf } from '../model/claims.ts'
-import { hasEnded, isChange, isSameVersion, isWrite } from '../model/records.ts'
+import { contentOf, isChange, isSameVersion, isWrite, listReleases } from '../model/records.ts'
 import { isolatesFailures, lackedWorkingVersion } from '../model/unverified.ts'
 import { stopJob } from '../model/writes.ts'
 import type { Run } from '../run.ts'
@@ -27,7 +27,7 @@ export function maybeIsolate(run: Run, verdict: ReleaseVerdict): boolean {
   // Without `watched`, the routes for which this step was responsible are verified by another one.
   run.changeStep(step, { state: isHeldBack ? StepState.SKIPPED : StepState.FAILED, watched: false })
   if (!isHeldBack) stopJob(run.view, run.serviceOf(step.name))
-  for (const each of run.release.steps) if (!hasEnded(each) && needsSuccess(run, each)) run.end(each, StepState.SKIPPED)
+  for (const each of run.release.steps) if (needsSuccess(run, each, step.name)) run.end(each, StepState.SKIPPED)
   if (findReleaseCause(run.release) === undefined) run.setCause(cause)
   else run.note(formatPublicCause(cause))
   noteFailedSetup(run, cause)
@@ -78,12 +78,19 @@ function isChanged(run: Run, name: string): boolean {
   return run.changeOf(name) !== undefined && !isSameVersion(spec, before)
 }
 
-/** A pruned service may be the predecessor of the one that has failed, and a command starts only in a working stack. */
-function needsSuccess(run: Run, step: ReleaseStep): boolean {
+/** A command starts only in a working stack, and a pruned service stays if the failed one may be its successor. */
+function needsSuccess(run: Run, step: ReleaseStep, failedService: string): boolean {
   if (step.state !== StepState.PENDING) return false
-  return isWrite(step)
-    ? run.entryOf(step.name).isCommand === true
-    : phaseOf(run.release.steps, step) === StepKind.REMOVE
+  if (isWrite(step)) return run.entryOf(step.name).isCommand === true
+  return phaseOf(run.release.steps, step) === StepKind.REMOVE && !wereInOneFile(run, [step.name, failedService])
+}
+
+function wereInOneFile({ view, release }: Run, names: readonly string[]): boolean {
+  return listReleases(view, release.stack).some((each) => {
+    const { services } = contentOf(view, each)
+    const inFile = services.filter(({ spec, isLeftover }) => spec !== undefined && !isLeftover)
+    return each.origin === ReleaseOrigin.DEPLOY && names.every((name) => inFile.some((entry) => entry.name === name))
+  })
 }
 
 /** Keeps an isolated failure in the notes, if another cause ends the release. */

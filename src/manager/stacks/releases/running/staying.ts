@@ -11,7 +11,7 @@ import { withoutClaimsOf } from '../model/claims.ts'
 import { hasChanged, isPreparatory, isSameVersion, isWrite } from '../model/records.ts'
 import { runsOnce, sharesData } from '../model/specs.ts'
 import { isDatabase, listMainMounts } from '../model/stack-data.ts'
-import { lackedWorkingVersion, markUnverified } from '../model/unverified.ts'
+import { hasPassed, lackedWorkingVersion, listLiveChanges, markUnverified } from '../model/unverified.ts'
 import { amend, reduceService, stopJob } from '../model/writes.ts'
 import type { Run } from '../run.ts'
 
@@ -69,15 +69,21 @@ export function noteStayingServices(run: Run, steps: readonly ReleaseStep[]): vo
 /** Tells the user of a release that skips its rollback what state the stack is in. */
 export function noteSkippedRollback(run: Run): void {
   const { steps } = run.release
-  const unverified = steps.filter((step) => isWrite(step) && hasChanged(step) && !hasPassed(run, step.name))
+  const unverified = steps.filter((step) => isWrite(step) && hasChanged(step) && !hasPassed(run.release, step.name))
   const names = unverified.map(({ name }) => name).join(', ')
-  const again = steps.some(({ name }) => hasPassed(run, name)) ? names : 'all services'
+  const again = steps.some(({ name }) => hasPassed(run.release, name)) ? names : 'all services'
   const removed = steps.filter((step) => step.kind === StepKind.REMOVE && hasChanged(step)).map(({ name }) => name)
   const state =
     removed.length === 0
       ? 'nothing was removed or rolled back'
       : `nothing was rolled back, and these services stay removed: ${removed.join(', ')}`
-  if (steps.some(hasChanged)) run.note(`${state}${again && `; the next deployment verifies ${again} again`}`)
+  const live = listLiveChanges(run.view, run.release).join(', ')
+  const clauses = [
+    live && `the changes of ${live} are live`,
+    state,
+    again && `the next deployment verifies ${again} again`,
+  ]
+  if (steps.some(hasChanged)) run.note(clauses.filter(Boolean).join('; '))
   const unreached = steps.filter((step) => step.kind === StepKind.UPDATE && !hasChanged(step)).map(({ name }) => name)
   const unstarted = unreached.filter(
     (name) => run.serviceOf(name) === undefined || run.entryOf(name).wasStopped === true,
@@ -101,7 +107,7 @@ export function settleOne(run: Run): boolean {
     if ((isCancelled || step.state === StepState.FAILED) && stopJob(view, service)) return true
     // Only the services of a replaced release lack the mark, because they had a working version when they were written.
     if (release.skipsRollback !== true || service.unverified !== undefined || service.jobStatus !== undefined) continue
-    if (hasPassed(run, step.name)) continue
+    if (hasPassed(run.release, step.name)) continue
     markUnverified(view, service.id, { wasInterrupted: true })
     return true
   }
@@ -137,21 +143,12 @@ function isLeftBehind(run: Run, { name, spec, wasStopped }: ReleaseService, serv
   return service.stop?.isDown === true && written.some((other) => !isSameVersion(other.spec, other.before))
 }
 
-/**
- * Returns true if a release that leaves its services has verified this one, although others have failed.
- */
-function hasPassed(run: Run, name: string): boolean {
-  const { steps, skipsRollback } = run.release
-  const hasWatched = steps.some(({ kind, state }) => kind === StepKind.WATCH && state === StepState.DONE)
-  return skipsRollback === true && hasWatched && run.changeOf(name)?.state === StepState.DONE
-}
-
 /** Removes the mark of one service that the release has verified. Returns false if none is left. */
 export function markOneVerified(run: Run): boolean {
   // The first `up` after `compose run` is still the first release of the application.
   if (isPreparatory(run.release)) return false
   const isChecked = ({ name, isLeftover }: ReleaseService): boolean => {
-    if (run.release.state === ReleaseState.REVERTING) return hasPassed(run, name)
+    if (run.release.state === ReleaseState.REVERTING) return hasPassed(run.release, name)
     return !isLeftover && (run.release.origin !== ReleaseOrigin.VARIABLES || run.changeOf(name) !== undefined)
   }
   const services = run.content.services.filter(isChecked).flatMap(({ name }) => run.serviceOf(name) ?? [])

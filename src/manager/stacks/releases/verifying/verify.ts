@@ -10,7 +10,7 @@ import { changedAtMs, findFailure, isSettled, blameTask } from '../model/observe
 import type { TaskCensus } from '../model/observe.ts'
 import { sortByNeeds } from '../model/order.ts'
 import { ignoreCrashesUntilMs, SERVER_START_MS } from './outages.ts'
-import { hasEnded, isWrite } from '../model/records.ts'
+import { hasEnded, isSameVersion, isWrite } from '../model/records.ts'
 import { listRouted } from './route-reports.ts'
 import type { Run } from '../run.ts'
 import { verifyTraffic, awaitsEvidence, awaitsRoutes } from './traffic.ts'
@@ -93,7 +93,8 @@ export function verifyStart(
 ): ReleaseCause | undefined {
   const countsEarlierRestarts = crashes > 1 && run.entryOf(step.name).wasUnverified === true
   const graceUntilMs = Math.max(excusedMs, countsEarlierRestarts ? step.startedAtMs + RECOVERY_MS : 0)
-  const tolerance = { sinceMs: step.startedAtMs, crashes, graceUntilMs, countsEarlierRestarts }
+  const isHopeless = countsEarlierRestarts && run.nowMs >= graceUntilMs && isOnlyBystander(run, step)
+  const tolerance = { sinceMs: step.startedAtMs, crashes, graceUntilMs, countsEarlierRestarts, isHopeless }
   const cause = findFailure(run, census, tolerance)
   if (cause === undefined || startsDatabase(run, step)) return cause
 
@@ -102,6 +103,22 @@ export function verifyStart(
     other.kind === StepKind.JOB ? migratedAtMs(run, other, step) : serverReadyAtMs(run, other, step),
   )
   return findFailure(run, census, { ...tolerance, graceUntilMs: Math.max(graceUntilMs, ...readyTimesMs) })
+}
+
+/**
+ * Returns true if the release has made its changes, and none of them concerns this service, which was crashing before.
+ * A release without changes is different: its user may have repaired something, and waits for the next restart.
+ */
+function isOnlyBystander(run: Run, step: ReleaseStep): boolean {
+  const isChanged = ({ name }: ReleaseStep): boolean => {
+    const { spec, before } = run.entryOf(name)
+    return !isSameVersion(spec, before)
+  }
+  if (run.entryOf(step.name).wasCrashing !== true || isChanged(step)) return false
+  const others = run.release.steps.filter((other) => isWrite(other) && other.name !== step.name)
+  const mayRepair = (other: ReleaseStep): boolean =>
+    !hasEnded(other) || run.isMigration(other) || serverReadyAtMs(run, other, step) > 0
+  return others.some(isChanged) && !others.some(mayRepair)
 }
 
 function startsDatabase(run: Run, { name, watched }: ReleaseStep): boolean {

@@ -5,7 +5,7 @@ import { ControlService } from '../../../../../proto/gen/control.ts'
 import { FailureAction, Maintenance } from '../../../../../proto/gen/objects.ts'
 import { StackActionRequest } from '../../../../../proto/gen/stops.ts'
 import type { Release } from '../../../../../src/shared/api-types/releases.ts'
-import { ReleaseScene, type ServiceSketch, type StackSketch } from '../../../../sim/release-scene.ts'
+import { ReleaseScene, toRollback, type ServiceSketch, type StackSketch } from '../../../../sim/release-scene.ts'
 import { keepCrashing, stepsOf } from './shop.ts'
 
 const CRASHES: ServiceSketch = { exits: 1, runsMs: 100 }
@@ -195,7 +195,8 @@ test('an unverified service that a release does not change fails it, but rolls n
     ['web', 'cache', 'exporter'].map((name) => isUnverified(scene, name)),
     [false, false, true],
   )
-  assert.ok(isRunning(scene, 'old'))
+  assert.equal(isRunning(scene, 'old'), false)
+  assert.match(release.Notes.at(-1) ?? '', /^the changes of shop_(web|cache), shop_(web|cache) are live; /)
 
   // The site still has its rollback.
   await scene.deploy(site({ web: { image: 'app:3', ...CRASHES }, cache: {} }))
@@ -206,7 +207,49 @@ test('an unverified service that a release does not change fails it, but rolls n
 
   repair()
   assert.equal((await scene.deploy(stack)).State, 'complete')
-  assert.deepEqual([isUnverified(scene, 'exporter'), isRunning(scene, 'old')], [false, false])
+  assert.equal(isUnverified(scene, 'exporter'), false)
+})
+
+test('a pruned service stays as long as the one that may be its successor fails', async () => {
+  const scene = await ReleaseScene.start()
+  await scene.deploy(site({ old: {} }))
+  await down(scene)
+  await scene.deploy(await scene.accept(site({ renamed: CRASHES }), 'start-stopped'))
+  await scene.deploy(site({ renamed: CRASHES, web: { image: 'app:2' } }))
+  assert.notEqual(scene.service('shop_old'), undefined)
+})
+
+test('a release of the site does not wait for the next restart of a side service that has long been crashing', async () => {
+  const scene = await ReleaseScene.start()
+  await scene.deploy(site({ exporter: CRASHES }))
+  await scene.run(5 * 60_000)
+  const countStarts = (): number => scene.starts.filter(({ service }) => service === 'shop_exporter').length
+  const earlierStarts = countStarts()
+  while (countStarts() === earlierStarts) await scene.run(1_000)
+  const { State } = await scene.deploy(site({ exporter: CRASHES, web: { image: 'app:2' } }))
+  assert.deepEqual([State, countStarts()], ['failed', earlierStarts + 1])
+})
+
+test('while a side service fails each release, a rollback undoes only the last change', async () => {
+  const scene = await ReleaseScene.start()
+  await scene.deploy(site())
+  keepCrashing(scene, 'shop_exporter')
+  await down(scene)
+  await scene.deploy(await scene.accept(site(), 'start-stopped'))
+  for (const image of ['app:2', 'app:3', 'app:3']) await scene.deploy(site({ web: { image } }))
+  const { RollbackTo } = await scene.deploy(toRollback(0))
+  assert.deepEqual([RollbackTo, scene.imageOf('shop_web')], [3, 'app:2'])
+})
+
+test('a rollback asks before it brings back a side service that has been repaired since', async () => {
+  const scene = await ReleaseScene.start()
+  await scene.deploy(site({ exporter: CRASHES }))
+  await scene.deploy(site({ exporter: { image: 'app:2' } }))
+  const { Questions } = await scene.plan(toRollback(0))
+  assert.deepEqual(
+    Questions.map(({ ID }) => ID),
+    ['incomplete-release'],
+  )
 })
 
 test('a failed repair of an unverified service rolls the other changes back', async () => {

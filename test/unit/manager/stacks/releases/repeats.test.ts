@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ControlService } from '../../../../../proto/gen/control.ts'
 import { FailureAction, Maintenance, RestartCondition } from '../../../../../proto/gen/objects.ts'
+import { ProblemsRequest, type ProblemList } from '../../../../../proto/gen/status.ts'
 import { StackActionRequest } from '../../../../../proto/gen/stops.ts'
 import { isPaused } from '../../../../../src/manager/task-rules/update-status.ts'
 import { ReleaseScene, type ServiceSketch, type StackSketch } from '../../../../sim/release-scene.ts'
@@ -70,6 +71,19 @@ for (const [what, command] of Object.entries(COMMANDS))
     assert.equal(isPaused(scene.service('shop_seed')!), false)
   })
 
+test('status names a failed repeat, but neither as an outage nor as the fault of the last release', async () => {
+  const scene = await withFinishedSeed(1)
+  await succeed(scene, stack({}, { image: 'app:2' }))
+  await scene.run(5_000)
+  const { problems } = await scene.ask<ProblemList>(ControlService.getProblems, ProblemsRequest.create())
+  const ofServices = problems.filter(({ subject }) => subject?.type === 'service')
+  assert.deepEqual(
+    ofServices.map(({ kind, critical }) => [kind, critical]),
+    [['job-failed', false]],
+  )
+  assert.doesNotMatch(ofServices[0]!.advice, /rollback/)
+})
+
 test('docker start runs a failing seed once', async () => {
   const scene = await withFinishedSeed(1)
   const { worker, taskId } = listRuns(scene)[0]!
@@ -131,6 +145,10 @@ for (const isAfterDown of [false, true])
     assert.equal(Cause?.Code, 'task-failed')
     assert.match(Notes.join(), /if shop_seed is a setup.* profiles.* restart: "no"/)
     assert.equal(await countRuns(scene), 2)
+
+    assert.equal((await scene.deploy(stack({ image: 'app:2' }))).Cause?.Code, 'task-failed')
+    assert.equal(await countRuns(scene), 3)
+    await succeed(scene, stack())
   })
 
 test('a failing seed fails the release of a service that waits for its health', async () => {
