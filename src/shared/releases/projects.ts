@@ -24,11 +24,15 @@ export const markService = (name: string, image = ''): string => `service ${name
  * image under the same service name outweighs all common marks.
  */
 export function isOtherProject(running: ProjectTraits, project: ProjectTraits): boolean {
-  const common = new Set(running.Marks).intersection(new Set(project.Marks))
+  const common = new Set(running.Marks.map(withoutRegistry)).intersection(new Set(project.Marks.map(withoutRegistry)))
   const count = Math.min(running.Marks.length, project.Marks.length)
   if (running.Folder === project.Folder) return count >= MIN_MARKS && common.size <= count * SAME_DIRECTORY_SHARE
   return common.size < count * SAME_PROJECT_SHARE || replacesImage(running, project)
 }
+
+/** A colleague may pull the same image from a mirror. */
+const withoutRegistry = (mark: string): string =>
+  mark.replace(/^(service \S+ )(?:(?:[^/]*[.:][^/]*|localhost)\/)?(?:library\/)?/, '$1')
 
 function replacesImage(running: ProjectTraits, project: ProjectTraits): boolean {
   const before = mapRepositories(running)
@@ -39,7 +43,7 @@ function replacesImage(running: ProjectTraits, project: ProjectTraits): boolean 
 function mapRepositories({ Marks }: ProjectTraits): ReadonlyMap<string, string> {
   const repositories = new Map<string, string>()
   for (const mark of Marks) {
-    const [kind, name, repository] = mark.split(' ')
+    const [kind, name, repository] = withoutRegistry(mark).split(' ')
     if (kind === 'service' && name && repository) repositories.set(name, repository)
   }
   return repositories

@@ -17,11 +17,11 @@ test('an application with another image is another project, although it uses the
   assert.ok(isOtherProject(WIKI, withApp('tracker', 'registry.test:5000/tracker:2')))
 })
 
-test('a second checkout may have another tag, or build the image', () => {
-  for (const image of ['registry.test:5000/wiki:3', 'registry.test:5000/wiki', undefined])
+test('a second checkout may have another tag or registry, or build the image', () => {
+  for (const image of ['registry.test:5000/wiki:3', 'registry.test:5000/wiki', 'mirror.test/wiki:2', 'wiki', undefined])
     assert.ok(!isOtherProject(WIKI, withApp('wiki-copy', image)), image)
 })
 
 test('a project may change an image in its own directory', () => {
-  assert.ok(!isOtherProject(WIKI, withApp('wiki', 'mirror.test/wiki:2')))
+  assert.ok(!isOtherProject(WIKI, withApp('wiki', 'registry.test:5000/fork:2')))
 })
