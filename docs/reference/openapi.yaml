@@ -7317,6 +7317,10 @@ components:
                 type: string
               Driver:
                 type: string
+              Labels:
+                type: object
+                additionalProperties:
+                  type: string
             required:
               - Id
               - Name
@@ -7339,7 +7343,7 @@ components:
           description: That of the newest complete or running release that came from a client's directory.
           $ref: "#/components/schemas/ProjectTraits"
         Sources:
-          description: The Compose files of the newest complete deployment.
+          description: The Compose files of the newest deployment, even if that has failed.
           type: array
           items:
             $ref: "#/components/schemas/ReleaseSource"

@@ -85,5 +85,5 @@ test('up shows the log of a crash while its release still runs', async () => {
   writeProject('news', { db: QUICK, app: { ...app, depends_on: ['db'] } })
   const output = await interruptUp('| no license')
   assert.match(output, /^news_app has crashed: it exited with status 3\n {2}\| no license/m)
-  assert.doesNotMatch(output, /Ending the release/)
+  assert.doesNotMatch(output, /Deploy news_app: failed/)
 })

@@ -170,3 +170,49 @@ test('down -v only prints the commands that remove the stack and its volumes', a
   assert.doesNotMatch(await run('essaim volume ls -q'), /shop/)
   await compose('down -v')
 })
+
+test('an unrelated application with the same database gets its own stack, and replaces another only with consent', async () => {
+  await Promise.all(['wiki:1', 'tracker:1'].map((image) => cluster.importDemoImage(image)))
+  const environment = { POSTGRES_USER: 'app', POSTGRES_PASSWORD: 'secret', POSTGRES_DB: 'app' }
+  const db = { ...QUICK, image: 'base:1', environment, volumes: ['pgdata:/var/lib/postgresql/data'] }
+  for (const name of ['wiki', 'tracker']) {
+    const app = { ...QUICK, image: `${name}:1`, environment: {}, depends_on: ['db'] }
+    await run(`mkdir ${name}`)
+    users.write(`${name}/compose.yaml`, JSON.stringify({ name, services: { app, db }, volumes: { pgdata: {} } }))
+    await run(`cd ${name}; essaim compose up -d`)
+  }
+  const { status, stderr } = await users.try('local', 'cd tracker; essaim compose -p wiki up -d </dev/null')
+  assert.equal(status, 1)
+  assert.match(stderr, /wiki was deployed from the directory wiki, and this one seems to be another project/)
+  const images = await run(
+    "docker service ls --filter name=wiki_app --filter name=tracker_app --format '{{.Name}} {{.Image}}'",
+  )
+  assert.match(images, /^tracker_app tracker:1\nwiki_app wiki:1$/)
+})
+
+test('neither the same up nor an unrelated edit repeats a note of the first', async () => {
+  const site = {
+    ...QUICK,
+    build: { context: '.', dockerfile_inline: 'FROM base:1\nCOPY . .' },
+    cpu_shares: 2,
+    volumes: ['./site.conf:/site.conf'],
+    labels: [
+      'traefik.http.routers.site.rule=Host(`site.test`)',
+      'traefik.http.services.site.loadbalancer.server.port=80',
+    ],
+  }
+  const seed = { image: 'base:1', command: 'true', healthcheck: { disable: true } }
+  await run('mkdir notes; cd notes; echo VERSION=1 >.env; echo a >site.conf; essaim stack env set notes TYPO=1')
+  users.write('notes/compose.yaml', JSON.stringify({ services: { site, seed } }))
+  const listNotes = async (): Promise<readonly string[]> => {
+    const output = await run('cd notes; essaim compose up -d --confirm local-variables 2>&1')
+    const progress = /^([-+~>] | {2}|Stack |Release |Build |Bring |Deploy |Watch |Send |Started |Nothing to change)/
+    return output.split('\n').filter((line) => !progress.test(line))
+  }
+  const first = (await listNotes()).join('\n')
+  for (const note of [/cpu_shares/, /travel/, /copies \.env/, /TYPO/, /stays ended/, /ingress is off/])
+    assert.match(first, note)
+  assert.deepEqual(await listNotes(), [])
+  await run('echo b >notes/page.html')
+  assert.deepEqual(await listNotes(), [])
+})

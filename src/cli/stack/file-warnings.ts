@@ -30,7 +30,7 @@ export class FileWarnings {
 
   async list(): Promise<readonly string[]> {
     const effects: ReleaseEffect[] = []
-    const ignored = await this.#listIgnored()
+    const ignored = this.#upload.isKnown === true ? [] : await this.#listIgnored()
     if (ignored.length > 0) {
       const directory = relative('.', toLocalPath(this.#upload.path))
       const ignoreFile = directory === '' ? '.dockerignore' : `${directory}/.dockerignore`

@@ -2,12 +2,12 @@
 import { setTimeout as delay } from 'node:timers/promises'
 import { stripVTControlCharacters } from 'node:util'
 import { listReverted } from '../../shared/api-types/release-texts.ts'
-import { isInProgress, type Release } from '../../shared/api-types/releases.ts'
+import { isInProgress, type Release, type ReleaseStep } from '../../shared/api-types/releases.ts'
 import { conflict, EssaimError } from '../../shared/base/errors.ts'
 import { toPlainText } from '../../shared/base/safe-text.ts'
 import type { Cli, OptionValues } from '../command.ts'
 import { addToResult } from '../json-result.ts'
-import { describeRollback, formatChanges, formatStep, toLines } from '../output/releases.ts'
+import { formatChanges, formatStep, toLines } from '../output/releases.ts'
 import { createPaint, formatElapsed, isInteractive, type Paint } from '../output/style.ts'
 import { BuildLog, CrashLogs, formatLastLines, hasBuildFailed, quote } from './logs.ts'
 
@@ -94,7 +94,7 @@ async function createProgress(cli: Cli): Promise<Progress> {
 class PlainProgress implements Progress {
   readonly #cli: Cli
   readonly #shown: string[] = []
-  #hasShownError = false
+  #hasShownRollback = false
 
   constructor(cli: Cli) {
     this.#cli = cli
@@ -105,11 +105,11 @@ class PlainProgress implements Progress {
     for (const [index, step] of release.Steps.entries()) {
       const line = formatStep(step, release.Steps)
       if (step.State === 'pending' || step.State === 'skipped' || this.#shown[index] === line) continue
-      if (step.Kind === 'revert') this.#showCause(release)
+      if (mayStillFail(step, release)) continue
+      if (step.Kind === 'revert') this.#announceRollback()
       this.#shown[index] = line
       this.#cli.stdout.write(toLines([line]))
     }
-    if (release.State === 'reverting') this.#showCause(release)
   }
 
   print(text: string): void {
@@ -117,10 +117,19 @@ class PlainProgress implements Progress {
     if (text !== '') this.#cli.stderr.write(text)
   }
 
-  #showCause(release: Release): void {
-    if (!this.#hasShownError) this.#cli.stdout.write(toLines([describeRollback(release)]))
-    this.#hasShownError = true
+  /** The final report has the cause. */
+  #announceRollback(): void {
+    if (!this.#hasShownRollback) this.#cli.stdout.write('Rolling back\n')
+    this.#hasShownRollback = true
   }
+}
+
+/** The step of a service is done when its tasks run, but they are verified until the watch ends. */
+function mayStillFail({ Kind, State }: ReleaseStep, { Steps }: Release): boolean {
+  const isWatching = Steps.some(
+    (each) => each.Kind === 'watch' && (each.State === 'pending' || each.State === 'running'),
+  )
+  return Kind === 'update' && State === 'done' && isWatching
 }
 
 /** Shows a release that has started and, unless told otherwise, waits for it. Returns the exit status. */

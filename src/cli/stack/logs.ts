@@ -14,6 +14,14 @@ const LOG_TIMEOUT_MS = 10_000
 /** Half of the lines of a build's log only name a layer. */
 const LAYER_ID = /^ ---> (Running in )?[\da-f]*$/
 
+const TIME_OF_DAY = /\d{1,2}:\d\d:\d\d([.,]\d+)?/g
+
+interface Crash {
+  readonly service: string
+  readonly error: string
+  readonly lines: readonly string[]
+}
+
 /** Follows the one log that all builds of a release share. */
 export class BuildLog {
   readonly #cli: Cli
@@ -47,9 +55,8 @@ export class CrashLogs {
   readonly #cli: Cli
   readonly #stopped = new AbortController()
   readonly #services = new Set<string>()
-  /** The lines that `takeNew` has returned, without their numbers. */
-  readonly #shownLines = new Set<string>()
-  #unshown: { readonly heading: string; readonly lines: readonly string[] }[] = []
+  readonly #shown: Crash[] = []
+  #unshown: Crash[] = []
 
   constructor(cli: Cli) {
     this.#cli = cli
@@ -64,13 +71,18 @@ export class CrashLogs {
     }
     const crashes = this.#unshown
     this.#unshown = []
-    for (const line of crashes.flatMap(({ lines }) => lines)) this.#shownLines.add(withoutNumbers(line))
-    return crashes.map(({ heading, lines }) => toLines([heading]) + quote(lines)).join('')
+    this.#shown.push(...crashes)
+    return crashes
+      .map(({ service, error, lines }) => toLines([`${service} has crashed: ${error}`]) + quote(selectLastRun(lines)))
+      .join('')
   }
 
   /** Returns true if the last lines of the release's failed task only repeat a crash that the user has seen. */
-  hasShownLastLines({ LastLines = [] }: Release): boolean {
-    return LastLines.length > 0 && LastLines.every((line) => this.#shownLines.has(withoutNumbers(line)))
+  hasShownLastLines({ LastLines = [], Steps }: Release): boolean {
+    const failed = Steps.filter(({ State }) => State === 'failed').map(({ Name }) => Name)
+    const crashes = this.#shown.filter(({ service }) => failed.includes(service))
+    const lastLines = new Set(LastLines.map(withoutTimes))
+    return lastLines.size > 0 && crashes.some(({ lines }) => lastLines.isSubsetOf(new Set(lines.map(withoutTimes))))
   }
 
   stop(): void {
@@ -81,7 +93,7 @@ export class CrashLogs {
     const lines = await this.#readLastLines(service, TaskID).catch((error: unknown) => [
       `(its log cannot be read: ${messageOf(error)})`,
     ])
-    this.#unshown.push({ heading: `${service} has crashed: ${Error}`, lines })
+    this.#unshown.push({ service, error: Error, lines })
   }
 
   async #readLastLines(service: string, task: string): Promise<readonly string[]> {
@@ -94,8 +106,16 @@ export class CrashLogs {
   }
 }
 
-/** Each run of a crashing program logs other times and process ids. */
-const withoutNumbers = (line: string): string => line.replaceAll(/\d+/g, '').trim()
+/** Each run of a crashing program logs other times. Any other number, such as an error code, may tell crashes apart. */
+const withoutTimes = (line: string): string => line.replaceAll(TIME_OF_DAY, '').trim()
+
+/** The log of a container that its node restarts has the same lines once for each run. */
+function selectLastRun(lines: readonly string[]): readonly string[] {
+  const texts = lines.map(withoutTimes)
+  for (let length = 1; length < lines.length; length++)
+    if (texts.slice(length).every((text, index) => text === texts[index])) return lines.slice(-length)
+  return lines
+}
 
 export const quote = (lines: readonly string[]): string => lines.map((line) => `  | ${toTerminalLine(line)}\n`).join('')
 
@@ -113,7 +133,7 @@ async function readBuildLog(cli: Cli, release: Release, offset: number): Promise
 /** Returns the last lines of the task or the build that made a release fail, with a heading; '' if there are none. */
 export async function formatLastLines(cli: Cli, release: Release): Promise<string> {
   if (!hasBuildFailed(release))
-    return release.LastLines?.length ? `The last lines of the task:\n${quote(release.LastLines)}` : ''
+    return release.LastLines?.length ? `The last lines of the task:\n${quote(selectLastRun(release.LastLines))}` : ''
   try {
     const lines = (await readBuildLog(cli, release, 0)).toString().trimEnd().split('\n')
     return `The last lines of the build:\n${quote(lines.slice(-LAST_LINES))}`

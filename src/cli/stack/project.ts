@@ -32,6 +32,8 @@ export interface LocalProject {
   readonly newVariables: Variables
   /** Lines that must come last, so that the user sees them. May be ''. */
   readonly finalNote: string
+  /** See `ProjectRelease`. */
+  readonly reminders: readonly string[]
 }
 
 /** The part of a project that a command of `essaim compose` deploys, and the changes that its flags make. */
@@ -85,7 +87,7 @@ export async function readProject(
         scope,
       )
     : loaded
-  const { request, uploads, checks, untracked, warnings: fileWarnings } = toScopedRelease(file, input, scope)
+  const { request, uploads, checks, untracked, reminders, warnings: fileWarnings } = toScopedRelease(file, input, scope)
   cli.stderr.write(toLines(fileWarnings))
   const files = new ProjectFiles()
   const { digests, warnings } = await files.addAll(uploads)
@@ -106,6 +108,7 @@ export async function readProject(
       ResolveImage: options['resolveImage'] as NonNullable<ReleaseRequest['ResolveImage']>,
     },
     newVariables,
+    reminders,
     finalNote: paths.length === 0 ? adviseOnOverride(cli, findNeededOverride(loaded, loading)) : '',
     upload: () => files.upload(cli.client(), stack, { signal: cli.signal, onProgress: reportUpload(cli, options) }),
   }

@@ -1,5 +1,5 @@
 /** The words with which the `essaim` command and the dashboard describe a release. */
-import type { NewestRelease, Release, ReleaseStep } from './releases.ts'
+import type { NewestRelease, Release, ReleaseChange, ReleaseStep } from './releases.ts'
 
 const STEPS: Readonly<Record<NonNullable<ReleaseStep['Kind' | 'DataAction']>, (name: string) => string>> = {
   build: (name) => `Build ${name}`,
@@ -51,6 +51,9 @@ export const formatSubject = ({
   CommitAuthor,
 }: Pick<Release, 'CommitSubject' | 'CommitAuthor'>): string =>
   CommitAuthor ? `${CommitSubject} (${CommitAuthor})` : CommitSubject
+
+/** Returns false for a job or a setup that only runs again. */
+export const isEdit = ({ Action, Fields }: ReleaseChange): boolean => Action !== 'run' || Fields?.length !== 0
 
 /** More names would not fit into a row of a table. */
 const NAMED_CHANGES = 4

@@ -44,6 +44,8 @@ export interface Upload {
   readonly paths?: readonly string[]
   /** The Dockerfile has `COPY . .` or the like. */
   readonly isCopiedWhole?: boolean
+  /** The previous deployment had this build context too, and has warned of its private files. */
+  readonly isKnown?: boolean
 }
 
 /** The cluster chooses the platform later, and a Dockerfile may choose its stages by it. */
@@ -69,7 +71,9 @@ export function toBuild(
 ): { readonly build: ReleaseBuild; readonly uploads: readonly Upload[] } {
   const graph = new BuildGraph(conversion, service)
   const build = graph.convert(builder, [])
-  return { build: { ...build, ...(graph.bases.length > 0 && { Bases: graph.bases }) }, uploads: graph.uploads }
+  const isKnown = !conversion.isNew(`services.${builder}.build.context`, true)
+  const uploads = graph.uploads.map((upload) => (isKnown ? { ...upload, isKnown } : upload))
+  return { build: { ...build, ...(graph.bases.length > 0 && { Bases: graph.bases }) }, uploads }
 }
 
 class BuildGraph {

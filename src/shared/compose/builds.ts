@@ -43,7 +43,7 @@ export function findImage(conversion: Conversion, name: string, service: Compose
       ? `the directory ${context} does not exist`
       : 'a build needs the files of the project; deploy it with essaim stack deploy'
   if (image === undefined || (current !== undefined && !isPulled)) refuse(place, problem)
-  else report({ kind: 'skipped-build', image, reason: problem }, place)
+  else if (conversion.isNew(`${place}.context`)) report({ kind: 'skipped-build', image, reason: problem }, place)
   return { image: image ?? builtName }
 }
 
@@ -71,7 +71,7 @@ export function warnOfPrivateFiles(
   const seen = new Set<string>()
   const uses = images.flatMap(({ name, uploads = [] }) => uploads.map((upload) => ({ name, upload })))
   for (const { name, upload } of uses) {
-    if (!upload.isCopiedWhole || seen.has(upload.id)) continue
+    if (!upload.isCopiedWhole || upload.isKnown === true || seen.has(upload.id)) continue
     seen.add(upload.id)
     const directory = conversion.file.directory.inspect?.(upload.path)
     const rules = new IgnoreRules(upload.ignore)

@@ -59,13 +59,17 @@ export interface Conversion {
   readonly wholeContexts: readonly string[] | undefined
   /** Records why the project cannot be deployed, and the edit that helps. The user gets all reasons together. */
   readonly refuse: (place: string, text: string) => void
-  /** Returns false if the previous deployment has had the same lines at this place, and so has remarked on them. */
-  readonly isNew: (place: string) => boolean
+  /**
+   * Returns false if the previous deployment has had the same value at this place, and so has remarked on it.
+   * @param hasSameEffect decides about an unchanged line with a variable, whose earlier value is unknown. The running
+   * service may show that the remark applied before. Default: false
+   */
+  readonly isNew: (place: string, hasSameEffect?: boolean) => boolean
   /**
    * Records a remark about how a key is written, if that `isNew`. For what happens to files, data or services, use
    * `report`.
    */
-  readonly warn: (place: string, text: string) => void
+  readonly warn: (place: string, text: string, hasSameEffect?: boolean) => void
   /** Records what becomes of a path of the project. All paths with the same text share one line of the warnings. */
   readonly notePath: (text: string, path: string) => void
   /** Records a check that only the nodes can perform. */

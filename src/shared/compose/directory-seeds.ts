@@ -114,7 +114,7 @@ function warnOfUnsent({ conversion, volume, first }: Subject, unsent: readonly D
   const databases = unsent.filter(({ isOfDatabase }) => isOfDatabase)
   const others = unsent.filter(({ isOfDatabase, path }) => !isOfDatabase && path !== '')
   const directory = volume.name
-  if (databases.length > 0)
+  if (databases.length > 0 && conversion.isNew(first.place, true))
     conversion.report({ kind: 'unsent-databases', directory, files: formatExamples(databases) }, first.place)
   if (others.length > 0)
     conversion.report({ kind: 'unsent-files', directory, files: formatExamples(others) }, first.place)

@@ -24,7 +24,7 @@ function networkOfMode(
   return mode === 'bridge' || mode === 'default' ? [`${name}-bridge`, {}] : undefined
 }
 
-const networkMode: Rewrite = (service, name, { refuse, warn }) => {
+const networkMode: Rewrite = (service, name, { refuse, warn, isNew }) => {
   const [key] = networkOfMode(name, service) ?? []
   if (key === undefined) return undefined
   const place = `services.${name}`
@@ -32,7 +32,8 @@ const networkMode: Rewrite = (service, name, { refuse, warn }) => {
   if (networks !== undefined && networks.size > 0)
     refuse(`${place}.network_mode`, 'cannot be combined with networks; remove one of them')
   const dropsPorts = (mode === 'host' || mode === 'none') && ports.length > 0
-  if (dropsPorts) warn(`${place}.ports`, `has no effect with network_mode: ${mode}`)
+  if (dropsPorts && isNew(`${place}.ports`)) warn(`${place}.ports`, `has no effect with network_mode: ${mode}`)
+  else if (dropsPorts) warn(`${place}.network_mode`, `with ${mode}, the service's ports have no effect`)
   return { networks: new Map([[key, {}]]), ...(dropsPorts && { ports: undefined }) }
 }
 
@@ -61,7 +62,7 @@ const otherNames: Rewrite = (service, name, { file, services, stack, running, re
       alias !== undefined &&
       !resolving.includes(alias) &&
       !NODE_NETWORKS.includes(network) &&
-      isNew(`services.${name}`)
+      (isNew(place, true) || running.get(name)?.aliases.has(network) !== true)
     )
       report({ kind: 'unresolved-container-name', service: name, alias, network, key }, place)
     if (added.length === 0) return settings
@@ -109,6 +110,10 @@ export function toClusterNetworks(
     if (network.enable_ipv4 === false) refuse(`${place}.enable_ipv4`, 'every network has IPv4; remove this key')
     if (network.ipam?.options) warn(`${place}.ipam.options`, 'has no effect in a cluster')
     const current = existing.find(({ Name }) => Name === name)
+    const changed = Object.entries(network.labels ?? {}).filter(
+      ([label, value]) => current?.Labels && current.Labels[label] !== value,
+    )
+    if (changed.length > 0) warn(`${place}.labels`, 'has no effect, because an existing network keeps its labels')
     if (current?.Driver === 'bridge' && network.driver === 'bridge') {
       if (conversion.isNew(place)) report({ kind: 'kept-bridge' }, place)
       return network

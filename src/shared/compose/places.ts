@@ -14,16 +14,35 @@ export interface Origin {
   readonly extended?: { readonly name: string; readonly heir: string }
 }
 
+interface Project {
+  readonly tree: Tree
+  readonly origins: readonly Origin[]
+}
+
 /** Returns `file:line` in the last file that has the place, or else as much of it as any file has. */
-export function locate(project: { readonly tree: Tree; readonly origins: readonly Origin[] }, place: string): string {
-  const steps = follow(project.tree, place)
-  let best = { depth: -1, where: '' }
+export function locate(project: Project, place: string): string {
+  const found = findOrigin(project, place)
+  return found?.document.where(found.path) ?? ''
+}
+
+/** Returns the file at which `locate` points, and a function that reads the place in any version of that file. */
+export function findWritten(project: Project, place: string) {
+  const { document, steps = [] } = findOrigin(project, place) ?? {}
+  const readFrom = (tree: Tree): unknown =>
+    findIn(tree, steps).reduce<unknown>((value, key) => (value as Tree)[key], tree)
+  return { document, readFrom }
+}
+
+function findOrigin(project: Project, place: string) {
+  const inProject = follow(project.tree, place)
+  let best: { document: ComposeDocument; steps: readonly Step[]; path: Path } | undefined
   for (const { document, extended } of project.origins) {
-    if (extended && (steps[0]?.key !== 'services' || steps[1]?.key !== withoutDots(extended.heir))) continue
-    const path = findIn(document.tree, extended ? steps.with(1, { key: extended.name, value: undefined }) : steps)
-    if (path.length >= best.depth) best = { depth: path.length, where: document.where(path) }
+    if (extended && (inProject[0]?.key !== 'services' || inProject[1]?.key !== withoutDots(extended.heir))) continue
+    const steps = extended ? inProject.with(1, { key: extended.name, value: undefined }) : inProject
+    const path = findIn(document.tree, steps)
+    if (path.length >= (best?.path.length ?? 0)) best = { document, steps, path }
   }
-  return best.where
+  return best
 }
 
 interface Step {

@@ -72,7 +72,8 @@ export class ProjectPaths {
     const isShippable = found?.kind === 'directory' && mount.isReadOnly && this.#volumes.mayShip(mount)
     const canTravel = found?.kind === 'file' || isShippable
     if (bind !== undefined && (bind === mount.path || !canTravel)) {
-      conversion.report({ kind: 'kept-host-path', hostPath: bind }, mount.place)
+      if (conversion.isNew(mount.place, true))
+        conversion.report({ kind: 'kept-host-path', hostPath: bind }, mount.place)
       return { volumes: [{ ...mount.entry, source: bind }] }
     }
     if (bind !== undefined) conversion.report({ kind: 'replaced-host-path', service, source, hostPath: bind })
@@ -161,7 +162,9 @@ function decideFile({ isNew, notePath }: Conversion, mount: ProjectMount, start:
   if (mount.isReadOnly) return ship(mount, 'file')
   if (start.length === 0)
     return { refusal: `${source} is empty and writable; add :ro if it is only read, or ${advice}` }
-  if (isNew(mount.place)) notePath('these files travel with the release, and are always read-only', mount.name)
+  const wasShipped = mount.current?.Type !== 'bind' && mount.current?.Type !== 'volume'
+  if (isNew(mount.place, wasShipped))
+    notePath('these files travel with the release, and are always read-only', mount.name)
   return ship(mount, 'file')
 }
 

@@ -26,13 +26,13 @@ import { relative } from './files.ts'
 import { valueOf } from './interpolate.ts'
 import type { ComposeFile } from './load.ts'
 import { hostPath } from './mounts.ts'
-import { IMAGE_LABEL, type StackFile } from './names.ts'
+import { IMAGE_LABEL, nameOf, type StackFile } from './names.ts'
 import { NETWORK_REWRITES, toClusterNetworks } from './networks.ts'
 import { locate } from './places.ts'
 import { toSteps } from './pre-start.ts'
 import { listCreatedHostPaths } from './project-mounts.ts'
 import { ProjectPaths, type ServicePaths } from './project-paths.ts'
-import { wasWrittenBefore } from './remarks.ts'
+import { createComparison } from './remarks.ts'
 import { applyRewrites, SERVICE_REWRITES } from './rewrites.ts'
 import { routes, warnOfOwnProxy } from './routes.ts'
 import { listUsedSecrets, toRunningService, type RunningService, type RunningStack } from './running.ts'
@@ -44,10 +44,11 @@ import { checkService } from './unsupported.ts'
 import { checkStoredMounts, describeUntracked } from './untracked-sources.ts'
 import { given, isSame, type Tree } from './values.ts'
 import { EnvFiles } from './variables/env-files.ts'
+import { wasMentioned } from './variables/mentioned.ts'
 import { listOverrideEffects } from './variables/overridden.ts'
 import { recordVariables, type RecordedVariables } from './variables/record.ts'
 import { checkVolumes } from './volume-checks.ts'
-import { assessEffects, toApiQuestion } from '../risks/index.ts'
+import { assessEffects, describeEffect, toApiQuestion } from '../risks/index.ts'
 
 export type { Upload }
 
@@ -87,6 +88,8 @@ export interface ProjectRelease extends Pick<RecordedVariables, 'localValues'> {
   readonly request: ReleaseRequest
   readonly uploads: readonly Upload[]
   readonly warnings: readonly string[]
+  /** Warnings that earlier releases have shown. They may still explain why an edit changes nothing. */
+  readonly reminders: readonly string[]
   /** For the request's `DataChecks`. Only data that the stack does not use yet has one. */
   readonly checks: readonly DataCheck[]
   /** For the request's `Project`. */
@@ -104,7 +107,7 @@ export function toRelease(file: ComposeFile, input: ReleaseInput): ProjectReleas
   }
   const conversion = createConversion(file, input, findings)
   try {
-    const { request, uploads, warnings, localValues, untracked } = convert(conversion, input)
+    const { request, uploads, warnings, reminders, localValues, untracked } = convert(conversion, input)
     const notes = [...findings.paths].map(([text, paths]) => `${text}: ${[...paths].join(', ')}`)
     if (findings.refusals.size === 0)
       return {
@@ -112,6 +115,7 @@ export function toRelease(file: ComposeFile, input: ReleaseInput): ProjectReleas
         uploads,
         localValues,
         untracked,
+        reminders,
         warnings: [...new Set([...findings.warnings, ...notes, ...warnings])],
         checks: [...findings.checks.values()],
       }
@@ -176,8 +180,13 @@ function createConversion(
   const services = selectEnabled(file.project, file.environment)
   // Without its profile, a service has got no remarks.
   const newPlaces = [...services.keys()].filter((key) => !runningByKey.has(key)).map((key) => `services.${key}.`)
-  const isNew = (place: string): boolean =>
-    newPlaces.some((prefix) => `${place}.`.startsWith(prefix)) || !wasWrittenBefore(file, place, running.sources ?? [])
+  const { sources = [] } = running
+  const compare = createComparison(file, sources)
+  const isNew: Conversion['isNew'] = (place, hasSameEffect = false) => {
+    if (sources.length === 0 || newPlaces.some((prefix) => `${place}.`.startsWith(prefix))) return true
+    const comparison = compare(place)
+    return comparison === 'same-template' ? !hasSameEffect : comparison === 'different'
+  }
   return {
     stack,
     file,
@@ -198,8 +207,8 @@ function createConversion(
     findEarlierDockerfile: input.findEarlierDockerfile ?? (() => undefined),
     refuse: (place, text) => void refusals.add(sentence(place, text)),
     isNew,
-    warn(place, text) {
-      if (isNew(place)) warnings.add(sentence(place, text))
+    warn(place, text, hasSameEffect) {
+      if (isNew(place, hasSameEffect)) warnings.add(sentence(place, text))
     },
     notePath: (text, path) => void paths.set(text, new Set(paths.get(text)).add(path)),
     check: (place, Kind, Name) => void checks.set(Name, { Kind, Name, Place: `${locate(file, place)}: ${place}` }),
@@ -265,7 +274,10 @@ function convert(
   const envFiles = new EnvFiles(file, readers, { usage: running.variableUsage, running: conversion.running })
   // Secrets are rarely in git, so colleagues and CI jobs lack their files.
   const keptSecrets = listUsedSecrets(conversion.running.values())
-  const stack = toStack({ ...file, project }, { namespace, keepsMissingFiles, keptSecrets, envFiles })
+  const stack = toStack(
+    { ...file, project },
+    { namespace, keepsMissingFiles, keptSecrets, envFiles, isNew: conversion.isNew },
+  )
   checkCycles(conversion, stack)
   const uploads = prepared.flatMap(({ uploads: ofBuild = [], shipped }) => [
     ...ofBuild,
@@ -290,7 +302,11 @@ function convert(
   const { record, localValues } = recordVariables({ ...conversion, envFiles, isLocal: isUntracked, specs, request })
   if (!keepsMissingFiles) reportKeptSecrets(conversion, stack)
   const overrides = listOverrideEffects({ file, envFiles, isLocal }, variablesOf)
-  for (const effect of [...envFiles.listEffects(variablesOf), ...overrides]) conversion.report(effect)
+  const { mentioned = [], news = [] } = Object.groupBy(
+    [...envFiles.listEffects(variablesOf), ...overrides],
+    (effect) => (wasMentioned(effect, running.variableUsage, file.keptEnvFiles) ? 'mentioned' : 'news'),
+  )
+  for (const effect of news) conversion.report(effect)
   const hostPaths = listCreatedHostPaths(conversion)
   return {
     request: { ...request, Variables: record, ...(hostPaths.length > 0 && { NewHostDirectories: hostPaths }) },
@@ -298,6 +314,7 @@ function convert(
     untracked: describeUntracked(conversion, isLocal),
     uploads: [...new Map(uploads.map((each) => [each.id, each])).values()],
     warnings: stack.warnings,
+    reminders: mentioned.filter(({ kind }) => kind !== 'unused-variables').map(describeEffect),
   }
 }
 
@@ -386,9 +403,13 @@ function toService(conversion: Conversion, stack: Stack, prepared: Prepared): Re
   }
 }
 
-function reportKeptSecrets({ report }: Conversion, { secrets }: Stack): void {
+function reportKeptSecrets({ file, stack, isNew, report }: Conversion, { secrets }: Stack): void {
   const kept = secrets.filter(({ external, data }) => !external && data === undefined)
-  for (const { name } of kept) report({ kind: 'kept-secret', secret: name })
+  for (const [key, secret] of file.project.secrets) {
+    const { name } = nameOf('secrets', key, secret, stack)
+    if (kept.some((each) => each.name === name) && isNew(`secrets.${key}`, true))
+      report({ kind: 'kept-secret', secret: name })
+  }
 }
 
 function toFile({ name, external, labels, data, templating, driver }: StackFile): ReleaseFile {

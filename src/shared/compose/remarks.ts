@@ -1,28 +1,41 @@
 /** Decides which remarks about a Compose file are news. A user who reads them in every release stops reading. */
 import type { ReleaseSource } from '../api-types/releases.ts'
+import { hasCode } from '../base/errors.ts'
+import { readDocument } from './document.ts'
+import { listNames } from './interpolate.ts'
 import type { ComposeFile } from './load.ts'
-import { locate } from './places.ts'
+import type { Tree } from './merge.ts'
+import { findWritten } from './places.ts'
+import { isSame } from './values.ts'
 
-/**
- * Returns true if the files of an earlier release have the lines of this place too. Lines that the project now has
- * more often count as new, because they may have been copied to another service.
- *
- * @param place such as `services.web.cpu_shares`
- */
-export function wasWrittenBefore(file: ComposeFile, place: string, earlier: readonly ReleaseSource[]): boolean {
-  if (earlier.length === 0) return false
-  const [, name, line] = /^(.*):(\d+)$/.exec(locate(file, place)) ?? []
-  const texts = new Map(file.origins.map(({ document }) => [document.file, document.text]))
-  const block = readBlock(texts.get(name ?? '') ?? '', Number(line))
-  const count = (all: readonly string[]): number => `\n${all.join('\n\n')}\n`.split(`\n${block}\n`).length - 1
-  const now = count([...texts.values()])
-  return now > 0 && now <= count(earlier.map(({ Text }) => Text))
+/** With `same-template`, the files are the same, but a variable in them may have had another value. */
+export type Comparison = 'same' | 'same-template' | 'different'
+
+/** Returns a function that compares a place, such as `services.web.cpu_shares`, with the files of an earlier release. */
+export function createComparison(file: ComposeFile, earlier: readonly ReleaseSource[]): (place: string) => Comparison {
+  const trees = new Map<string, Tree>()
+  const parse = (text: string): Tree => {
+    const tree = trees.get(text) ?? parseTemplates(file, text)
+    trees.set(text, tree)
+    return tree
+  }
+  return (place) => {
+    const { document, readFrom } = findWritten(file, place)
+    if (document === undefined) return 'different'
+    const written = readFrom(parse(document.text))
+    if (!earlier.some(({ Text }) => isSame(readFrom(parse(Text)), written))) return 'different'
+    return isSame(written, readFrom(document.tree)) ? 'same' : 'same-template'
+  }
 }
 
-/** Returns a line, counted from 1, with the lines that are indented below it. */
-function readBlock(text: string, line: number): string {
-  const [first = '', ...rest] = text.split('\n').slice(line - 1)
-  const measureIndent = (each: string): number => each.search(/\S|$/)
-  const end = rest.findIndex((each) => each.trim() !== '' && measureIndent(each) <= measureIndent(first))
-  return [first, ...(end < 0 ? rest : rest.slice(0, end))].join('\n').replace(/\n+$/, '')
+/** Expands only the name and the directory of the project. A text that is no Compose file gives an empty tree. */
+function parseTemplates({ directory, environment }: ComposeFile, stdin: string): Tree {
+  const keepsTemplate = (_path: unknown, text: string): boolean =>
+    listNames(text).some((name) => name !== 'COMPOSE_PROJECT_NAME')
+  try {
+    return readDocument('-', { directory, environment, stdin, keepsTemplate, projectPath: '.' }).tree
+  } catch (error) {
+    if (!hasCode(error, 'compose-file')) throw error
+    return {}
+  }
 }

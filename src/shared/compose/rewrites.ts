@@ -5,6 +5,7 @@ import { parseEnvFile } from './env-file.ts'
 import { readText } from './files.ts'
 import { applyTriggers } from './jobs.ts'
 import type { ComposeDeploy, ComposeService } from './schema.ts'
+import { isSame } from './values.ts'
 
 /** Returns the keys of the service to replace, or undefined if the service does not use the feature. */
 export type Rewrite = (service: ComposeService, name: string, conversion: Conversion) => ComposeService | undefined
@@ -68,11 +69,14 @@ const scheduledJob: Rewrite = (service) => {
 
 const words =
   (key: 'command' | 'entrypoint'): Rewrite =>
-  (service, name, { warn }) => {
+  (service, name, { warn, running }) => {
     const text = service[key]
     if (typeof text !== 'string' || !splitCommand(text).isCut) return undefined
-    warn(`services.${name}.${key}`, 'no shell runs it, so ; & | < and > do not work; write sh -c "…"')
-    return { [key]: splitCommand(text).words }
+    const cutWords = splitCommand(text).words
+    const { Command, Args } = running.get(name)?.container ?? {}
+    const runsThem = isSame(cutWords, Command) || isSame(cutWords, Args)
+    warn(`services.${name}.${key}`, 'no shell runs it, so ; & | < and > do not work; write sh -c "…"', runsThem)
+    return { [key]: cutWords }
   }
 
 /**

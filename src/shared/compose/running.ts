@@ -18,7 +18,7 @@ export interface RunningStack {
   /** See `StackSpecs.WholeContexts`. */
   readonly wholeContexts?: readonly string[] | undefined
   /** All networks that the user sees. */
-  readonly networks: readonly { readonly Id: string; readonly Name: string; readonly Driver: string }[]
+  readonly networks: StackSpecs['Networks']
   readonly variableUsage?: VariableUsage | undefined
   /** See `StackSpecs.Sources`. */
   readonly sources?: StackSpecs['Sources']

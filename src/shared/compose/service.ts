@@ -35,6 +35,8 @@ export interface ServiceContext extends MountContext {
   readonly secrets: ReadonlyMap<string, StackFile>
   readonly configs: ReadonlyMap<string, StackFile>
   warn(text: string): void
+  /** See `Conversion`. */
+  isNew(place: string): boolean
 }
 
 /** @throws invalid-argument `compose-file` if the service is invalid */
@@ -42,7 +44,8 @@ export function toServiceSpec(name: string, service: ComposeService, context: Se
   const place = `services.${name}`
   const { image, logging, deploy = {} } = service
   if (!image) throw errorAt(place, `${place} needs image or build`)
-  for (const text of listSurprises(service)) context.warn(`service ${name}: ${text}`)
+  for (const [key, text] of listSurprises(service))
+    if (context.isNew(`${place}.${key}`)) context.warn(`service ${name}: ${text}`)
   return given({
     Name: `${context.namespace}_${name}`,
     Labels: {
@@ -172,20 +175,19 @@ function toUlimits({ ulimits }: ComposeService): ContainerSpec['Ulimits'] {
 const MISTYPED_MODES = [400, 440, 444, 500, 550, 555, 600, 640, 644, 660, 664, 700, 750, 755, 777]
 
 /** Returns a sentence for each setting that is valid, but does not do what its author expects. */
-function listSurprises(service: ComposeService): readonly string[] {
-  const { secrets = [], configs = [] } = service
-  const modes = new Set([...secrets, ...configs].flatMap(({ mode }) => mode ?? []))
-  const mistypedModes = [...modes].filter((mode) => MISTYPED_MODES.includes(mode))
+function listSurprises(service: ComposeService): readonly (readonly [key: string, text: string])[] {
+  const ofModes = (['secrets', 'configs'] as const).flatMap((key) => {
+    const modes = new Set(service[key]?.flatMap(({ mode }) => mode ?? []))
+    const describe = (mode: number): string =>
+      `mode: ${mode} is a decimal number, and gives the permissions 0${mode.toString(8)}: write 0${mode}`
+    return [...modes].filter((mode) => MISTYPED_MODES.includes(mode)).map((mode) => [key, describe(mode)] as const)
+  })
   const aliases = [...networksOf(service).values()].flatMap((network) => network.aliases ?? [])
-  const templateAliases = aliases.filter((alias) => alias.includes('{{'))
-  return [
-    ...mistypedModes.map(
-      (mode) => `mode: ${mode} is a decimal number, and gives the permissions 0${mode.toString(8)}: write 0${mode}`,
-    ),
-    ...templateAliases.map(
-      (alias) => `the alias ${alias} is not a template: put the template into hostname, which other tasks can resolve`,
-    ),
-  ]
+  const advice = 'put the template into hostname, which other tasks can resolve'
+  const ofAliases = aliases
+    .filter((alias) => alias.includes('{{'))
+    .map((alias) => ['networks', `the alias ${alias} is not a template: ${advice}`] as const)
+  return [...ofModes, ...ofAliases]
 }
 
 /**

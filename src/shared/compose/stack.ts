@@ -35,6 +35,8 @@ export interface Stack {
 }
 
 interface ConvertOptions {
+  /** See `Conversion`. By default, every place is new. */
+  readonly isNew?: (place: string) => boolean
   readonly namespace: string
   /** Whether a secret or config whose file is missing has no `data`, instead of being an error. */
   readonly keepsMissingFiles?: boolean
@@ -64,6 +66,7 @@ export function toStack(file: ComposeFile, options: ConvertOptions): Stack {
     configs,
     volumes: project.volumes,
     warn: (text: string) => void warnings.push(text),
+    isNew: options.isNew ?? (() => true),
   }
   return {
     networks: [...networks.values()],

@@ -61,9 +61,11 @@ test('after its tags have moved, a stack', async (t) => {
     assert.deepEqual(imagesIn(pinned.services[0]?.spec?.task), [at('nginx:1', 2), at('app:latest', 1)])
   })
 
-  await t.test('names the newer images in one warning', async () => {
-    const { warnings } = await shop.pin(toDesired({ db, web: withData, app }))
-    assert.match(warnings.join('\n'), /^newer versions are not deployed: postgres:17, app:latest; .*--pull.*$/)
+  await t.test('names a newer image only if its user may expect to get it', async () => {
+    assert.deepEqual((await shop.pin(toDesired({ db, web: withData, app }))).warnings, [])
+    const { warnings } = await shop.pin(toDesired({ web: withData, app }), FROM_CI)
+    assert.match(warnings.join('\n'), /^newer versions are not deployed: app:latest; .*--pull.*$/)
+    assert.deepEqual((await shop.pin(toDesired({ web: withData }), FROM_CI)).warnings, [])
   })
 
   await t.test('updates base images with --pull, but does not rebuild shipped files', async () => {
@@ -133,6 +135,8 @@ test('services that run different versions of a tag keep them until a pull', asy
   await shop.scene.update('shop_app', toImage(at('app:latest', 2)))
   assert.equal(await shop.choose({ ...file, cron: app }), '2 1 1')
   assert.match((await shop.plan(file)).Warnings.join(), /services keep different versions of app:latest/)
+  await shop.deploy(file)
+  assert.deepEqual((await shop.plan(file)).Warnings, [])
   await shop.pull('app')
   assert.equal(await shop.choose({ ...file, cron: app }), '2 2 2')
 })

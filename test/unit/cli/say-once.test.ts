@@ -20,7 +20,14 @@ async function showFailure(firstLine: string, LastLines: readonly string[]): Pro
   const running = { Stack: 'shop', Number: 1, State: 'running', Changes: [], Notes: [], Steps: [step] }
   const { cli, read } = createCli({
     lines: () => Readable.from([{ Lines: [{ Text: firstLine }] }]),
-    call: () => Promise.resolve({ ...running, State: 'failed', Error: 'it exited', LastLines }),
+    call: () =>
+      Promise.resolve({
+        ...running,
+        State: 'failed',
+        Error: 'it exited',
+        LastLines,
+        Steps: [{ ...step, State: 'failed' }],
+      }),
   })
   assert.equal(await showRelease(cli, running as unknown as Release, {}), 1)
   return read()
@@ -33,6 +40,42 @@ test('a failed release does not repeat the lines of a crash that differ only in 
 
 test('a failed release shows the last lines if they have another error than the first crash', async () => {
   assert.match(await showFailure('no database', ['no database', 'no license']), /last lines[^]*\| no license/)
+})
+
+test('a crash that differs only in its error code is shown', async () => {
+  assert.match(await showFailure('error 2002', ['error 1045']), /last lines[^]*\| error 1045/)
+})
+
+test('the last lines have only the last of several equal runs', async () => {
+  const runs = ['10:00:01', '10:00:02', '10:00:04'].flatMap((time) => [`${time} starting`, `${time} no license`])
+  assert.match(
+    await showFailure('no database', runs.slice(1)),
+    /task:\n {2}\| 10:00:04 starting\n.*no license\nRelease/,
+  )
+})
+
+test('a service that fails in the watch was never done, and the cause is named once', async () => {
+  const toSteps = (update: string, watch: string) => [
+    { Kind: 'update', Name: 'shop_web', State: update },
+    { Kind: 'watch', Name: '', State: watch },
+  ]
+  const running = {
+    Stack: 'shop',
+    Number: 1,
+    State: 'running',
+    Changes: [],
+    Notes: [],
+    Steps: toSteps('done', 'running'),
+  }
+  const ending = { ...running, Error: 'it exited', Steps: toSteps('failed', 'skipped') }
+  const later = ['reverting', 'failed'].map((State) => ({ ...ending, State }))
+  const { cli, read } = createCli({ call: () => Promise.resolve(later.shift()) })
+  await showRelease(cli, running as unknown as Release, {})
+  assert.deepEqual(read().trim().split('\n').slice(1), [
+    'Watch the new tasks: started',
+    'Deploy shop_web: failed',
+    'Release 1 of shop has failed: it exited',
+  ])
 })
 
 test('logs warns once about a node whose tasks all give the same reason', async () => {

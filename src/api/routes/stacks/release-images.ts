@@ -72,11 +72,13 @@ export async function pinAll(
   const services = desired.services.map((service, index) => ({ ...service, spec: pinned[index]?.spec }))
   const builds = desired.builds.map((build) => (mode === 'pull' ? withNewestBases(build) : build))
   const running = existing.map(({ spec }) => imageOf(spec))
-  const warnings = [...pinned.flatMap((each) => each?.warnings ?? []), ...describeKeptTags(choices)]
+  const expectsNewest = mode === 'deploy' && sent.KeepsImages !== true
+  const warnings = [...pinned.flatMap((each) => each?.warnings ?? []), ...describeKeptTags(choices, expectsNewest)]
+  // An image that the stack names already has had its warning, and must not block a release that repairs something else.
   for (const image of new Set(pinned.flatMap((each) => each?.unknownImage ?? [])))
-    warnings.push(await checkUnknownImage(ctx, deps, image, running.includes(image)))
+    if (!running.includes(image)) warnings.push(await checkUnknownImage(ctx, deps, image))
   const { failedLookups, foundVersions } = choices
-  const missedImages = mode === 'deploy' && sent.KeepsImages !== true ? choices.missedImages : []
+  const missedImages = expectsNewest ? choices.missedImages : []
   const read = await readImages(ctx, deps, { stack, existing, builds }, services)
   return { services: read, builds, lookups: { failedLookups, foundVersions, missedImages }, warnings }
 }
@@ -101,15 +103,12 @@ function toSentService(
 
 const withNewestBases = (build: BuildSpec): BuildSpec => ({ ...build, pull: build.dockerfile !== SHIPPED_DOCKERFILE })
 
-function describeKeptTags({ outdatedTags, splitTags, refusedTags }: TagChoices): readonly string[] {
-  const advice = 'run "essaim compose pull" first, or add --pull to "stack deploy" or "stack update --redeploy"'
+/** @param expectsNewest Docker's `stack deploy` would take the newest versions. For other users, `status` names them */
+function describeKeptTags({ outdatedTags, refusedTags }: TagChoices, expectsNewest: boolean): readonly string[] {
+  const advice = 'add --pull to get them, or decide with the pull_policy "always" or "missing"'
   const warnings: string[] = []
-  if (outdatedTags.length > 0)
-    warnings.push(`newer versions are not deployed: ${outdatedTags.join(', ')}; to get them, ${advice}`)
-  if (splitTags.length > 0)
-    warnings.push(
-      `services keep different versions of ${splitTags.join(', ')}; a pull gives all of them the newest one`,
-    )
+  if (expectsNewest && outdatedTags.length > 0)
+    warnings.push(`newer versions are not deployed: ${outdatedTags.join(', ')}; ${advice}`)
   if (refusedTags.length > 0)
     warnings.push(
       `the registry refuses to show ${refusedTags.join(', ')}; if the download fails, log in and add --with-registry-auth`,
@@ -205,19 +204,16 @@ async function readImages(
 
 /**
  * Returns a warning if a worker has the image, or may have it.
- *
- * @param isInUse the stack names it already, so it must not block the release that repairs something else
  * @throws failed-precondition `image-unavailable`
  */
 async function checkUnknownImage(
   { signal }: ReleaseCaller,
   { peers }: ReleaseImageDeps,
   reference: string,
-  isInUse: boolean,
 ): Promise<string> {
   const responses = await peers.askAll('images.find', { reference }, { signal, timeoutMs: FIND_TIMEOUT_MS })
   const problem = `cannot find the image ${reference} in its registry or on`
-  if (isInUse || responses.some(({ reply }) => reply === undefined || reply.image !== undefined))
+  if (responses.some(({ reply }) => reply === undefined || reply.image !== undefined))
     return `${problem} a manager; check its name, or load it on each node`
   const advice =
     'for a private image, log in and add --with-registry-auth; if only workers reach the registry, add --resolve-image never'

@@ -92,7 +92,7 @@ export async function readSpecs(
   const { VariableUsage, KeptEnvFiles } = effective[0] ?? {}
   const { Commit } = kept.find((each) => each.State === 'complete' && each.Commit !== undefined) ?? {}
   const { Project } = effective.find((content) => content.Project) ?? {}
-  const deployed = contents[kept.findIndex(({ State, Origin }) => State === 'complete' && Origin === 'deploy')]
+  const deployed = contents[kept.findIndex(({ Origin }) => Origin === 'deploy')]
   const names = [...new Set(volumes.flatMap(({ volume }) => (volume?.removing === false ? volume.name : [])))]
   const completed = contents
     .filter((_content, index) => kept[index]?.State === 'complete')
@@ -112,7 +112,7 @@ export async function readSpecs(
     Volumes: names,
     FilledVolumes: names.filter((name) => used.has(name)),
     FeatureLevel: releases.featureLevel ?? 0,
-    Networks: networks.map(({ Id, Name, Driver }) => ({ Id, Name, Driver })),
+    Networks: networks.map(({ Id, Name, Driver, Labels }) => ({ Id, Name, Driver, Labels })),
   }
 }
 

@@ -41,10 +41,8 @@ export interface TagChoices {
   readonly versions: ReadonlyMap<TagUse, PinnedImage>
   readonly foundVersions: readonly FoundVersion[]
   readonly failedLookups: readonly FailedLookup[]
-  /** The tags that have a newer version than the release uses. */
+  /** The tags that have a newer version than the release uses, although a service may be meant to get that. */
   readonly outdatedTags: readonly string[]
-  /** The tags of which services keep different versions. */
-  readonly splitTags: readonly string[]
   /** The tags whose version a service has yet to download, from a registry that refuses its login. */
   readonly refusedTags: readonly string[]
   /** See `ReleaseRequest.missed_images`. */
@@ -71,8 +69,7 @@ export function chooseVersions(uses: readonly TagUse[], stack: StackImages, mode
     versions: new Map(choices.flatMap(({ chosen }) => chosen.map(({ use, version }) => [use, version] as const))),
     foundVersions: choices.flatMap(({ newest, isPull }) => (newest ? { version: newest, isPull } : [])),
     failedLookups: choices.filter(({ isPull }) => isPull).flatMap(listFailedLookups),
-    outdatedTags: listTags((choice) => listOutdated(choice).length > 0),
-    splitTags: listTags(({ chosen }) => chosen.some(({ version }) => !isSameDigest(version, chosen[0]?.version))),
+    outdatedTags: listTags((choice) => listOutdated(selectExpecting(choice)).length > 0),
     refusedTags: listTags(needsLogin),
     missedImages: choices.filter(({ isPull }) => !isPull).flatMap(describeMissed),
   }
@@ -126,8 +123,13 @@ function needsLogin({ newest, chosen }: TagChoice): boolean {
 const mayExpectNewest = ({ service }: TagUse): boolean =>
   service.policy === undefined && !hasData(service.current ?? service)
 
+const selectExpecting = (choice: TagChoice): TagChoice => ({
+  ...choice,
+  chosen: choice.chosen.filter(({ use }) => mayExpectNewest(use)),
+})
+
 function describeMissed(choice: TagChoice): readonly string[] {
-  const expecting = { ...choice, chosen: choice.chosen.filter(({ use }) => mayExpectNewest(use)) }
+  const expecting = selectExpecting(choice)
   if (listOutdated(expecting).length > 0) return [`${choice.tag} has a newer version`]
   const [failed] = listFailedLookups(expecting)
   return failed ? [failed.problem] : []

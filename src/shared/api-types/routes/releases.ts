@@ -61,7 +61,7 @@ export const StackSpecs = z.object({
   /** The cluster's feature level. */
   FeatureLevel: z.int(),
   /** All networks of the cluster that the user sees. */
-  Networks: z.array(z.object({ Id: TEXT, Name: TEXT, Driver: TEXT })),
+  Networks: z.array(z.object({ Id: TEXT, Name: TEXT, Driver: TEXT, Labels: z.optional(z.record(TEXT, TEXT)) })),
   /** The services whose builds need their whole contexts, because of ONBUILD. If it is absent, all do. */
   WholeContexts: z.optional(TEXTS),
   /** That of the release that runs, if it has recorded one. */
@@ -71,7 +71,7 @@ export const StackSpecs = z.object({
   Commit: z.optional(TEXT),
   /** That of the newest complete or running release that came from a client's directory. */
   Project: z.optional(ProjectTraits),
-  /** The Compose files of the newest complete deployment. */
+  /** The Compose files of the newest deployment, even if that has failed. */
   Sources: z.optional(z.array(ReleaseSource)),
 })
 export type StackSpecs = Infer<typeof StackSpecs>

@@ -61,7 +61,7 @@ export const ROUTE_EFFECTS = {
     },
   }),
 
-  /** The conflict is older than this release, or the rival has no exclusive claim to the host. */
+  /** The rival has no exclusive claim to the host. */
   'tolerated-route-conflict': defineEffect<Competition>({ risk: 'interruption', describe: describeCompetition }),
 
   'taken-host': defineEffect<{ service: string; host: string; rival: string | undefined }>({
@@ -79,11 +79,6 @@ export const ROUTE_EFFECTS = {
       `because an alias with "." or "_" works only inside a delegated stack; let them use ${service}`,
   }),
 
-  'kept-network': defineEffect<{ network: string }>({
-    risk: 'not-applied',
-    describe: ({ network }) => `network ${network} stays, because a service uses it`,
-  }),
-
   /** The text follows the network's place in the Compose file. */
   'kept-bridge': defineEffect<object>({
     risk: 'not-applied',
@@ -96,10 +91,5 @@ export const ROUTE_EFFECTS = {
     describe: ({ service, alias, network, key }) =>
       `${alias} will not resolve on the external network ${network}; if containers there use this name, ` +
       `write "${key}: {aliases: [${alias}]}" under services.${service}.networks`,
-  }),
-
-  'kept-network-labels': defineEffect<{ network: string; differences: readonly string[] }>({
-    risk: 'not-applied',
-    describe: ({ network, differences }) => `network ${network} keeps its labels: ${differences.join('; ')}`,
   }),
 }

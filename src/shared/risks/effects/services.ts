@@ -24,19 +24,17 @@ export const SERVICE_EFFECTS = {
     describe: describeUnrepeated,
   }),
 
-  leftover: defineEffect<{ type: string; name: string }>({
+  leftover: defineEffect<{ type: string; name: string; isNeeded?: boolean | undefined }>({
     risk: 'not-applied',
-    describe: ({ type, name }) => `${type} ${name} is not in the file; --prune removes it`,
+    describe: ({ type, name, isNeeded }) => {
+      const condition = isNeeded === true ? ' once no service and no rollback needs it' : ''
+      return `${type} ${name} is not in the file; --prune removes it${condition}`
+    },
   }),
 
   'unchanged-dependency': defineEffect<{ service: string }>({
     risk: 'not-applied',
     describe: ({ service }) => `${service} keeps running with its earlier image; "essaim compose up" changes that`,
-  }),
-
-  'kept-file': defineEffect<{ type: 'secret' | 'config'; name: string }>({
-    risk: 'not-applied',
-    describe: ({ type, name }) => `${type} ${name} stays, because a service uses it or needs it for a rollback`,
   }),
 
   'no-suitable-node': defineEffect<{ service: string }>({

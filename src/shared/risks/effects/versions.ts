@@ -101,6 +101,12 @@ export const VERSION_EFFECTS = {
       `${job} runs with the code of this release, because a restore has undone the run of ${undoneRun}`,
   }),
 
+  'split-tags': defineEffect<{ tags: readonly string[] }>({
+    risk: 'not-applied',
+    describe: ({ tags }) =>
+      `services keep different versions of ${tags.join(', ')}; a pull gives all of them the newest one`,
+  }),
+
   'failed-lookup': defineEffect<{ service: string; problem: string }>({
     risk: 'not-applied',
     describe: ({ service, problem }) => `${service} keeps its version, which may be outdated: ${problem}`,

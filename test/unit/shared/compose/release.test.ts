@@ -439,6 +439,65 @@ test('a remark about a key is made once, and again only if its lines or its serv
   assert.match(warningsOf(first, { ...running, specs: [] }), /cpu_shares/)
 })
 
+/** Keys of `web` that cause a remark, and whose cause lasts. */
+const LASTING_KEYS = [
+  { cpu_shares: 2 },
+  { command: 'a && ${SECOND:-b}' },
+  { volumes: ['${CONFIG:-./nginx.conf}:/a'] },
+  { network_mode: 'host', ports: ['80:80'] },
+  { container_name: '${PREFIX:-my}_web', networks: { proxy: { aliases: ['{{.Task.Slot}}'] } } },
+  { configs: [{ source: 'site', mode: 440 }] },
+  { build: { context: './missing' } },
+  { build: { context: '.', dockerfile_inline: 'FROM base\nCOPY . .' } },
+]
+
+test('neither the same deployment nor an unrelated edit repeats a remark', () => {
+  const canBeDeployed = (keys: object): boolean => !('network_mode' in keys && 'networks' in keys)
+  const keysOfWeb = fc
+    .subarray(LASTING_KEYS, { minLength: 1 })
+    .map((all): object => Object.assign({}, ...all) as object)
+  const files = { ...FILES, '.env': '' }
+  fc.assert(
+    fc.property(keysOfWeb.filter(canBeDeployed), (keys) => {
+      const toText = (VERSION: string): string =>
+        JSON.stringify({
+          services: { web: { image: 'web', environment: { VERSION }, ...keys } },
+          networks: { proxy: { external: true } },
+          ...('configs' in keys && { configs: { site: { content: 'a' } } }),
+        })
+      const first = release(toText('1'), {}, files)
+      const deployed = { running: { ...after(first), sources: first.request.Sources } }
+      assert.notDeepEqual(first.warnings, [])
+      for (const version of ['1', '2']) assert.deepEqual(release(toText(version), deployed, files).warnings, [])
+    }),
+    { numRuns: 40 },
+  )
+})
+
+test('only the edit of its labels says that a network keeps them', () => {
+  const toText = (tier: string): string => web('networks: [back]', `networks: { back: { labels: { tier: ${tier} } } }`)
+  const networks = [{ Id: 'n', Name: 'shop_back', Driver: 'overlay', Labels: { tier: 'a' } }]
+  const listWarnings = (earlier: string, tier: string): readonly string[] => {
+    const first = release(toText(earlier))
+    return release(toText(tier), { running: { ...after(first), networks, sources: first.request.Sources } }).warnings
+  }
+  assert.match(listWarnings('a', 'b').join(), /keeps its labels/)
+  assert.deepEqual([listWarnings('b', 'b'), listWarnings('b', 'a')], [[], []])
+})
+
+test('a remark about a line with a variable is made when the value of that variable brings its cause', () => {
+  const text = 'services: { web: { image: app, command: "${COMMAND}" } }'
+  const deploy = (COMMAND: string, earlier?: ReturnType<typeof release>) =>
+    toRelease(load(text, FILES, { environment: { COMMAND } }), {
+      stack: 'shop',
+      running: NOTHING_RUNS,
+      ...(earlier && { running: { ...after(earlier), sources: earlier.request.Sources } }),
+    })
+  const cut = deploy('a && b', deploy('a b'))
+  assert.match(cut.warnings.join(), /no shell runs it/)
+  assert.deepEqual(deploy('a && b', cut).warnings, [])
+})
+
 test('a new directory does not get the volume of another one with a similar name', () => {
   const first = 'volumes: ["./db-data:/a"]'
   const both = web(first, '  b: { image: b, volumes: ["./db/data:/b"] }')

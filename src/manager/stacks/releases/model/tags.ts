@@ -60,6 +60,15 @@ function groupByTag(services: readonly Pick<Service, 'spec' | 'data'>[]): Map<st
   return Map.groupBy(versions, tagOf)
 }
 
+/** Returns the tags of which these services have different versions. */
+export function listSplitTags(services: readonly Pick<Service, 'spec'>[]): readonly string[] {
+  const byTag = Map.groupBy(
+    services.flatMap(({ spec }) => listHeldVersions(spec)),
+    tagOf,
+  )
+  return [...byTag].filter(([, held]) => new Set(held.map(digestOf)).size > 1).map(([tag]) => tag)
+}
+
 const compareNames = (a: Pick<Service, 'spec'>, b: Pick<Service, 'spec'>): number => (nameOf(a) < nameOf(b) ? -1 : 1)
 
 const listCompleteReleases = (view: ReadView, stack: string) =>

@@ -86,6 +86,7 @@ export class Draft {
   /** Reports an object of the stack that the Compose file no longer has. Only a deployment reads that file. */
   reportLeftover(leftover: Leftover): void {
     if (this.kind !== 'desired' || wasLeftover(this.writer, leftover)) return
-    this.report({ kind: 'leftover', type: leftover.type, name: leftover.name })
+    const { type, name, isNeeded } = leftover
+    this.report({ kind: 'leftover', type, name, isNeeded })
   }
 }

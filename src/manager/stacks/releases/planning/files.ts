@@ -206,12 +206,12 @@ export function planUnusedFiles(draft: Draft, files: ChosenFiles, prunes: boolea
       const isOldVersion = files[kind].has(baseNameOf(file))
       // The services that a partial release omits may need the other files.
       if (!isOldVersion && draft.isPartial) continue
-      if (!isOldVersion && !prunes) draft.reportLeftover({ type: kind, id: file.id, name: Name })
-      else if (!isFileNeeded(view, stack, { kind, id: file.id })) {
+      const isNeeded = isFileNeeded(view, stack, { kind, id: file.id })
+      if (!isNeeded && (isOldVersion || prunes)) {
         draft.obsolete.push({ kind, id: file.id })
         // Removing an old version is only cleanup, so the plan does not list it as a change.
         if (!isOldVersion) draft.changes.push({ Action: 'remove', Kind: kind, Name })
-      } else if (!isOldVersion) draft.report({ kind: 'kept-file', type: kind, name: Name })
+      } else if (!isOldVersion) draft.reportLeftover({ type: kind, id: file.id, name: Name, isNeeded })
     }
   }
 }

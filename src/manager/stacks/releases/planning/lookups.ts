@@ -1,6 +1,6 @@
 /** Decides whether a release continues although it may lack the newest version of a tag. See docs/design/tags.md. */
 import type { FailedLookup, ReleaseRequest } from '../../../../../proto/gen/releases.ts'
-import type { ReleaseChange } from '../../../../shared/api-types/releases.ts'
+import { isEdit } from '../../../../shared/api-types/release-texts.ts'
 import { failedPrecondition, permissionDenied } from '../../../../shared/base/errors.ts'
 import { PULL } from '../../../../shared/releases/choices.ts'
 import type { Draft } from './draft.ts'
@@ -35,9 +35,6 @@ export function checkMissedImages(draft: Draft, { missedImages }: ReleaseRequest
   ]
   throw failedPrecondition('newer-images', lines.join('\n'))
 }
-
-/** A job also runs without a change. */
-const isEdit = ({ Action, Fields }: ReleaseChange): boolean => Action !== 'run' || Fields?.length !== 0
 
 function toError({ service, problem, isRefused }: FailedLookup): Error {
   const message = `service ${service}: ${problem}`

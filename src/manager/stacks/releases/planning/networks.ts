@@ -5,12 +5,10 @@ import type { DesiredStack } from '../../../../../proto/gen/releases.ts'
 import { nameOf } from '../../../../shared/service-spec/lookups.ts'
 import { failedPrecondition, hasCode, notFound } from '../../../../shared/base/errors.ts'
 import { newClusterObjectId } from '../../../../shared/base/ids.ts'
-import { OWNER_LABEL } from '../../../../shared/base/stack-labels.ts'
 import { addNetwork, withEncryption } from '../../../control/networks.ts'
 import { find } from '../../../control/references.ts'
 import { listOwned } from '../../../facts/stack-index.ts'
 import type { Draft } from './draft.ts'
-import { hasSameSources } from './mentioned.ts'
 import { stackOfSpec } from '../model/records.ts'
 import { actorOf } from '../model/writes.ts'
 
@@ -27,7 +25,6 @@ export function planNetworks(draft: Draft, desired: DesiredStack): void {
     const Name = nameOf({ spec })
     const found = view.byName('network', Name).find((each) => stackOfSpec(each.spec) === stack)
     if (found !== undefined) {
-      if (!hasSameSources(draft.writer, desired.sources)) reportKeptLabels(draft, spec, found)
       checkSettings(withEncryption(view, spec), found)
       continue
     }
@@ -48,9 +45,8 @@ export function planUnusedNetworks(draft: Draft, desired: DesiredStack): void {
   for (const network of listOwned(view, 'network', stack)) {
     const Name = nameOf(network)
     if (stackOfSpec(network.spec) !== stack || names.includes(Name)) continue
-    const isUsed = [...view.servicesUsing('network', network.id)].length > 0
-    if (!desired.prune) draft.reportLeftover({ type: 'network', id: network.id, name: Name })
-    else if (isUsed) draft.report({ kind: 'kept-network', network: Name })
+    const isNeeded = [...view.servicesUsing('network', network.id)].length > 0
+    if (!desired.prune || isNeeded) draft.reportLeftover({ type: 'network', id: network.id, name: Name, isNeeded })
     else {
       draft.obsolete.push({ kind: 'network', id: network.id })
       draft.changes.push({ Action: 'remove', Kind: 'network', Name })
@@ -70,13 +66,6 @@ function requireExternal({ writer }: Draft, name: string): void {
       `network "${name}" is declared as external, but could not be found. You need to create a swarm-scoped network before the stack is deployed: "docker network create --driver overlay --attachable ${name}"`,
     )
   }
-}
-
-function reportKeptLabels(draft: Draft, desired: NetworkSpec, found: Network): void {
-  const name = nameOf(found)
-  const { [OWNER_LABEL]: _, ...foundLabels } = found.spec?.annotations?.labels ?? {}
-  const labels = mapDifferences('labels', desired.annotations?.labels ?? {}, foundLabels)
-  if (labels.length > 0) draft.report({ kind: 'kept-network-labels', network: name, differences: labels })
 }
 
 function checkSettings(desired: NetworkSpec, found: Network): void {

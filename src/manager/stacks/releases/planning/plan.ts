@@ -23,6 +23,7 @@ import { planConsent } from './consent.ts'
 import { planCopyStep } from './copies.ts'
 import { Draft, type Preparation } from './draft.ts'
 import { reportLostHostnames } from './hostnames.ts'
+import { listNewlySplitTags } from './mentioned.ts'
 import { askAboutMistakes } from './mistakes.ts'
 import { planCodePoints } from './code-points.ts'
 import { listLostAliases } from './aliases.ts'
@@ -201,6 +202,7 @@ function planChanges(draft: Draft, request: ReleaseRequest, desired: DesiredStac
   if (!draft.isRollback) askAboutMistakes(draft, desired, existing, request.openPorts)
   draft.report(...listRouteEffects())
   reportRouteWarnings(draft, steps, oldRouteWarnings)
+  reportSplitTags(draft, services)
   return { ...planned, services, steps, points, skipsRollback: hasNoWayBack || undefined }
 }
 
@@ -211,6 +213,11 @@ function reportRouteWarnings(draft: Draft, steps: readonly ReleaseStep[], mentio
   const serviceIds = updates.flatMap(({ name }) => findService(view, stack, name)?.id ?? [])
   for (const text of routeWarnings(view, ...serviceIds))
     if (!mentioned.includes(text)) draft.report({ kind: 'route-warning', text })
+}
+
+function reportSplitTags(draft: Draft, services: readonly ReleaseService[]): void {
+  const tags = draft.kind === 'desired' ? listNewlySplitTags(draft.writer, services) : []
+  if (tags.length > 0) draft.report({ kind: 'split-tags', tags })
 }
 
 /** Applies the table of risks to the draft's effects, and returns what is shown and what is stored. */

@@ -14,30 +14,31 @@ import { actorOf, type Writer } from '../model/writes.ts'
 const keyOf = ({ services }: RouteConflict): string => services.map(({ name, rule }) => `${name} ${rule}`).join()
 
 /**
- * Records the current route conflicts. They cause only warnings, so that an affected stack can still be deployed.
- * @returns a function to call after the changes. It returns an effect for each new conflict, and for each old one
- * in which the stack may lose requests
+ * Records the current route conflicts. `essaim status` reports those, and an affected stack can still be deployed.
+ * @returns a function to call after the changes. It returns an effect for each new conflict
  */
 export function watchRoutes(writer: Writer): () => readonly ReleaseEffect[] {
   const { view, stack } = writer
   const find = (): readonly RouteConflict[] => findRouteConflicts(view, listComingRoutes(view), stack)
   const known = new Set(find().map(keyOf))
-  return () => find().flatMap((conflict) => toEffect(writer, conflict, known.has(keyOf(conflict))) ?? [])
+  return () =>
+    find()
+      .filter((conflict) => !known.has(keyOf(conflict)))
+      .flatMap((conflict) => toEffect(writer, conflict) ?? [])
 }
 
-function toEffect(writer: Writer, { services }: RouteConflict, existedBefore: boolean): ReleaseEffect | undefined {
+function toEffect(writer: Writer, { services }: RouteConflict): ReleaseEffect | undefined {
   const own = services.find(({ stack }) => stack === writer.stack)
   const other = services.find((each) => each !== own)
   if (own === undefined || other === undefined || own.hasLost) return undefined
   const rival = maySee(actorOf(writer).user, other.stack) ? other.name : undefined
-  if (other.hasLost)
-    return existedBefore ? undefined : { kind: 'taken-host', service: own.name, host: other.host, rival }
+  if (other.hasLost) return { kind: 'taken-host', service: own.name, host: other.host, rival }
 
   const downStack = rival === undefined ? undefined : findDownStack(writer.view, writer.view.get('service', other.id))
   const competition = { service: own.name, rule: own.rule, rival, downStack, label: SHARED_ROUTE_LABEL }
   // A deployer's route blocks an admin's release only if its host was granted by exact name.
   const isOverruled = other.confined && own.host === ''
-  if (isOverruled || existedBefore) return { kind: 'tolerated-route-conflict', ...competition }
+  if (isOverruled) return { kind: 'tolerated-route-conflict', ...competition }
 
   const mayRevoke = other.confined && writer.deployerId === ''
   const revocableGrant = mayRevoke ? { stack: other.stack, host: other.host } : undefined

@@ -248,9 +248,10 @@ function tryOne(draft: Draft, sent: DesiredService, images: readonly string[]): 
   const newWarnings = warnings.filter((text) => !mentioned.includes(text))
   // These assume a service that keeps running, such as a second server on a volume.
   if (sent.isCommand !== true) for (const text of newWarnings) draft.report({ kind: 'service-warning', text })
-  draft.report(...listChangedVolumes(current?.spec, entry.spec), ...checkPlacement(view, entry))
+  draft.report(...listChangedVolumes(current?.spec, entry.spec))
   if (draft.isRollback) keepFinished(view, service.id, entry)
   const outcome = toOutcome(draft, entry, current, view.get('service', service.id) ?? service)
+  if (outcome.differs) draft.report(...checkPlacement(view, entry))
   // The condition lasts, but each replacement loses the data again.
   if (outcome.replacesTasks && sent.isCommand !== true)
     for (const text of warnOfNoVolume(service).map((warning) => `${sent.name}: ${warning}`))

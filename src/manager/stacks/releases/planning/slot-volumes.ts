@@ -58,9 +58,9 @@ export function planSlotVolumes(draft: Draft, entry: Entry): Entry {
   const volumes = known ?? predictVolumes(view, entry, current ?? findOriginal(draft, entry))
   const paths = choosePaths(view, current, entry.spec, volumes)
   reportChanges(draft, entry.spec, current, paths)
-  if (volumes.length >= MAX_IMAGE_VOLUMES)
-    draft.report({ kind: 'too-many-image-volumes', service: entry.name, limit: MAX_IMAGE_VOLUMES, keptPaths: volumes })
   const image = imageOf(entry.spec)
+  if (volumes.length >= MAX_IMAGE_VOLUMES && image !== imageOf(current?.spec))
+    draft.report({ kind: 'too-many-image-volumes', service: entry.name, limit: MAX_IMAGE_VOLUMES, keptPaths: volumes })
   // Without a digest, the same name may mean another image in the next task.
   const imageVolumes = known && image.includes('@') ? { image, paths: known } : entry.imageVolumes
   return { ...entry, spec: withSlotVolumes(entry.spec, paths.data), imageVolumes }
@@ -102,8 +102,11 @@ export function withBuiltVolumes(run: Run, entry: Entry): Entry {
   const image = imageOf(entry.spec)
   const volumes = findBuiltVolumes(view, release.stack, image)
   if (volumes === undefined || findReadVolumes(entry) !== undefined || entry.isLeftover) return entry
-  const { data } = choosePaths(view, run.serviceOf(entry.name), entry.spec, volumes)
-  for (const path of data) run.note(`the volume ${formatName(entry.spec, path)} ${describeData(entry.spec, path, '')}`)
+  const current = run.serviceOf(entry.name)
+  const { data } = choosePaths(view, current, entry.spec, volumes)
+  const kept = listSlotPaths(current?.spec)
+  for (const path of data.filter((each) => !kept.includes(each)))
+    run.note(`the volume ${formatName(entry.spec, path)} ${describeData(entry.spec, path, '')}`)
   return { ...entry, spec: withSlotVolumes(entry.spec, data), imageVolumes: { image, paths: volumes } }
 }
 

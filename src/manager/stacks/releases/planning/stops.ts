@@ -10,6 +10,7 @@ import { findService } from '../model/records.ts'
 import { runsOnce } from '../model/specs.ts'
 import { isolatesFailures, readEarlierState } from '../model/unverified.ts'
 import type { Draft } from './draft.ts'
+import { findPreviousEntry } from './mentioned.ts'
 
 /**
  * Sets `endsStop`, `startsEnded`, `wasStopped`, `wasUnverified`, `wasCrashing`, `isRecreated` and `followsRestart`. In
@@ -65,7 +66,9 @@ function mayStartEnded({ writer: { view }, userStart }: Draft, name: string, ser
 export function reportUnrepeated(draft: Draft, { name, startsEnded }: ReleaseService, current: Service): void {
   const { view, stack } = draft.writer
   if (draft.userStart === undefined || startsEnded === true || !needsConsentToRepeat(view, current)) return
-  draft.report({ kind: 'unrepeated', stack, service: name })
+  const previous = findPreviousEntry(draft.writer, name)
+  const wasSkipped = previous?.hadFinished === true && previous.startsEnded !== true
+  if (!wasSkipped) draft.report({ kind: 'unrepeated', stack, service: name })
   draft.unrepeated.push(name)
 }
 

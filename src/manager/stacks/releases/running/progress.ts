@@ -38,6 +38,7 @@ export function describeProgress(view: ReadView, release: Release, step: Release
   if (step.state === StepState.PENDING)
     return isWrite(step) ? (describeUpgrade(view, step) ?? describeWait(view, release, step)) : ''
   if (step.kind === StepKind.POINT) return describePoints(release, step)
+  if (step.state === StepState.DONE && isUnawaitedRun(view, release, step)) return 'without waiting for its result'
   if (step.state !== StepState.RUNNING) return ''
   if (step.kind === StepKind.UPDATE && !step.watched) return ''
   if (step.kind === StepKind.STOP) return 'its tasks are stopping'
@@ -54,6 +55,13 @@ export function describeProgress(view: ReadView, release: Release, step: Release
   const isSlow = census.slots.some(([newest]) => findTaskCause(newest?.status)?.code === 'not-healthy-yet')
   if (!isSlow) return formatProgress(view, census)
   return `${formatProgress(view, census, showsQuotes)}; ${adviseOnSlowStart(view, release, step)}`
+}
+
+/** Returns true if the step has only started a finished service again. */
+function isUnawaitedRun(view: ReadView, release: Release, { kind, name, watched }: ReleaseStep): boolean {
+  if (kind !== StepKind.UPDATE || watched) return false
+  const entry = contentOf(view, release).services.find((each) => each.name === name)
+  return entry?.hadFinished === true && entry.startsEnded === true
 }
 
 /**

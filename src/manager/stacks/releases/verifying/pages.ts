@@ -80,7 +80,8 @@ function findRegression(run: Run, page: VisitedPage): Regression | undefined {
 
   const name = nameOf(run.view.get('service', serviceId) ?? {})
   if (status >= 500) run.note(`the home page of ${name} responds with status ${status}`)
-  else if (missing.length > 0) run.note(`the home page of ${name} names a script or style that does not load`)
+  else if (missing.length > (old?.missing.length ?? 0))
+    run.note(`the home page of ${name} names a script or style that does not load`)
   return undefined
 }
 

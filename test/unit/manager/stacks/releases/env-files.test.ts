@@ -132,6 +132,20 @@ test('one line names the stored variables that override different local values, 
   assert.match(listLines({ ...same, shell: { TAG: '3' } }).join(), /values of TAG are/)
 })
 
+test('only the first release mentions unused, withheld and overriding variables of the stack', async () => {
+  const team = await Team.start()
+  const services = { web: { env_file: 'web.env' }, db: { env_file: 'db.env' } }
+  const project = { services, files: { 'web.env': 'KEY=local\nPASSWORD=a', 'db.env': 'PASSWORD=b' } }
+  await deploy(team, project)
+  await team.setVariables('admin', { KEY: 'stored' })
+  assert.match(convert(team, project).warnings.join(), /your values of KEY are not used/)
+  await team.setVariables('admin', { PASSWORD: 'p', TYPO: 't' })
+  await deploy(team, project)
+  const { warnings, reminders } = convert(team, project)
+  assert.deepEqual(warnings, [])
+  assert.match(reminders.join(), /does not get the stack's PASSWORD.*your values of KEY are not used/)
+})
+
 test("in a delegated stack, a kept line neither reads the caller's variables nor chooses its files", async () => {
   const delegation = { repositories: [] }
   const team = await Team.start()

@@ -119,10 +119,7 @@ test('a release may not share or take the route of another stack, unless a label
     annotations: { name: 'staging_web', labels: { ...spec.annotations?.labels, 'essaim.http.shared': 'false' } },
   }))
   assert.equal((await kinds()).filter((kind) => kind === 'route-conflict').length, 2)
-  assert.match(
-    (await scene.plan({ services: { web: { image: 'app:2', host: 'shop.test' } } })).Warnings.join(),
-    /compete/,
-  )
+  assert.deepEqual((await scene.plan({ services: { web: { image: 'app:2', host: 'shop.test' } } })).Warnings, [])
 })
 
 test('a host is taken while a release has yet to give it to a service, or may give it back', async () => {

@@ -66,6 +66,16 @@ test('only the first release without them names a service, a network and a secre
   assert.equal(await deploy(scene, withWeb({}, 'app:3')), '')
 })
 
+test('a pruned secret that a rollback needs is mentioned once, even if each release fails', async () => {
+  const scene = await ReleaseScene.start()
+  const exporter = { exits: 1, runsMs: 100 }
+  await scene.deploy({ services: { exporter, web: { secret: 'key' } }, secrets: { key: 'k' } })
+  const stack = { services: { exporter, web: {} }, prune: true }
+  assert.match((await scene.plan(stack)).Warnings.join(), /secret shop_key is not in the file.* no rollback needs it/)
+  await scene.deploy(stack)
+  assert.deepEqual((await scene.plan(stack)).Warnings, [])
+})
+
 test('each release that replaces a database without a volume says that it starts empty', async () => {
   const scene = await ReleaseScene.start()
   const stack = (db: string, web: string): StackSketch => ({ services: { db: { image: db }, web: { image: web } } })
