@@ -2050,7 +2050,7 @@ export interface Task {
   readonly needsConfirmation?:
     | boolean
     | undefined;
-  /** The leader wants to move it, so its node reports a `MoveCheck`. */
+  /** The leader wants to move it, so its node reports a `MoveCheck`, and `TaskLinks.sockets`. */
   readonly isMoveCandidate?:
     | boolean
     | undefined;

@@ -73,8 +73,8 @@ before(async () => {
   await importSlowServer(cluster.hosts, IMAGE)
   for (const host of cluster.hosts) hostnames.set(await nodeIdOf(host), host.name)
   for (const [name, zone] of Object.entries(ZONES)) await updateNode(name, `--label-add=zone=${zone}`)
-  // It avoids m2, because a drain of that node would restore its spread. The port lets a successor prove itself.
-  await createService('zoned', '--replicas=2', '--publish=8090:80', BY_ZONE, '--constraint=node.hostname!=m2')
+  // It avoids m2, because a drain of that node would restore its spread. A successor proves itself by its socket.
+  await createService('zoned', '--replicas=2', '--update-order=start-first', BY_ZONE, '--constraint=node.hostname!=m2')
   await untilRunningOn('zoned', ['m1', 'm3'])
 })
 after(() => cluster[Symbol.asyncDispose]())

@@ -184,7 +184,8 @@ export class OptionalMoveLoop extends RoundLoop {
         wanted.add(task.id)
         return findMoveCheck(usage, task)?.hasKeptFiles !== true
       })
-      if (move === undefined || findMoveCheck(usage, move.task) === undefined) continue
+      if (move === undefined || move.awaitsSocketCount === true || findMoveCheck(usage, move.task) === undefined)
+        continue
       this.#start(view, move)
       balances.set(move.target.id, undefined)
       started += 1

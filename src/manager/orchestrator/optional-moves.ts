@@ -8,6 +8,7 @@
  */
 import { TaskState } from '../../../proto/gen/objects.ts'
 import type { Node, Service, Task } from '../../../proto/gen/objects.ts'
+import { CANDIDATE_SOCKETS_LEVEL } from '../../shared/base/feature-level.ts'
 import { listConditions } from '../../shared/causes/conditions.ts'
 import { belongsOn, computeCrowdingLimit, ESTIMATE_MARGIN, refusalOn, Spread, takesTasks } from '../placement/index.ts'
 import type { Footprint, MemoryBalance, SpreadChange } from '../placement/index.ts'
@@ -35,6 +36,8 @@ export interface OptionalMove {
   readonly service: Service
   readonly target: Node
   readonly isRebalance: boolean
+  /** The task may become a candidate, but not move yet. */
+  readonly awaitsSocketCount?: boolean
 }
 
 /** Returns the memory of a node; undefined if the node is no target in this round. */
@@ -102,21 +105,27 @@ export function* listRebalances(
   const findTarget = createTargetSearch(view, service, balanceOf, isWanted)
   for (const source of sources)
     for (const task of (byNode.get(source.id) ?? []).toSorted((left, right) => right.slot - left.slot)) {
-      if (service.spec?.rebalance !== true && !canMoveSafely(view, service, task)) continue
+      const safety = service.spec?.rebalance === true ? 'safe' : assessSafety(view, service, task)
+      if (safety === 'unsafe') continue
       const target = findTarget(task, targets)
-      if (target !== undefined) yield { task, service, target, isRebalance: true }
+      if (target !== undefined)
+        yield { task, service, target, isRebalance: true, awaitsSocketCount: safety === 'unknown' }
     }
 }
 
 /**
- * Returns true if the task keeps running until its successor has proven that it works. Without such a proof, a
- * successor that always crashes on its node would replace a healthy replica.
+ * A move is safe if the task keeps running until its successor has proven that it works. Without such a proof, a
+ * successor that always crashes on its node would replace a healthy replica. The result is `unknown` if the task's node
+ * has yet to count its sockets, which it does once the task is a candidate.
  */
-function canMoveSafely(view: ReadView, service: Service, task: Task): boolean {
+function assessSafety(view: ReadView, service: Service, task: Task): 'safe' | 'unsafe' | 'unknown' {
+  if (!startsFirstInOptionalMove(view, service)) return 'unsafe'
   const [checkKind = 'NONE'] = containerOf(service.spec)?.healthCheck?.test ?? []
   // Only the node knows the check of an image.
   const hasCheck = checkKind !== 'NONE' || (task.status?.process?.checkTimeMs ?? 0) > 0
-  return startsFirstInOptionalMove(view, service) && (hasCheck || findSocketProof(service, task) !== undefined)
+  if (hasCheck || findSocketProof(service, task) !== undefined) return 'safe'
+  const canCount = (view.get('node', task.nodeId)?.description?.featureLevel ?? 0) >= CANDIDATE_SOCKETS_LEVEL
+  return canCount && task.status?.links?.sockets === undefined ? 'unknown' : 'unsafe'
 }
 
 /** Returns the ports or the number of sockets that the successor of a task must open; undefined if none is known. */

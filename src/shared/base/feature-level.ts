@@ -38,6 +38,9 @@ export const REPEATS_LEVEL = 13
 /** From this level on, a release may continue after a failure. An earlier leader would report it as complete. */
 export const ISOLATED_FAILURES_LEVEL = 13
 
+/** A node of this level counts the sockets of a candidate for an optional move. */
+export const CANDIDATE_SOCKETS_LEVEL = 13
+
 /** From this level on, a task records when it was told to stop. Earlier managers would drop that. */
 export const TERMINATION_TIMES_LEVEL = 13
 

@@ -4,7 +4,7 @@
  *
  * A connection is known by its DNS lookup, which costs nothing to observe, and which is seen however short the
  * connection is. Only the tasks of stacks with routes are examined and reported, and the sockets of a task that is
- * about to move.
+ * about to move, or is a candidate for that.
  */
 import { TaskState } from '../../../proto/gen/objects.ts'
 import type { NetworkPlane } from '../../overlay/contract.ts'
@@ -44,7 +44,9 @@ export function taskLinks(plane: Pick<NetworkPlane, 'onLookup'>): CreateWorkerFe
 }
 
 const owesSocketCount = ({ task, status }: TaskRunner): boolean =>
-  task.reportsSockets === true && status.state === TaskState.RUNNING && status.links?.sockets === undefined
+  (task.reportsSockets === true || task.isMoveCandidate === true) &&
+  status.state === TaskState.RUNNING &&
+  status.links?.sockets === undefined
 
 class LinkObserver {
   readonly #context: FeatureContext

@@ -10,6 +10,7 @@ import {
   TaskState,
   UpdateOrder,
 } from '../../../../proto/gen/objects.ts'
+import { CANDIDATE_SOCKETS_LEVEL } from '../../../../src/shared/base/feature-level.ts'
 import { PackingCluster, replicas, type PartialSpec } from '../../../sim/packing-cluster.ts'
 import { HOUR_MS, MIB, MINUTE_MS, steady } from '../../../sim/packing-workloads.ts'
 
@@ -229,19 +230,30 @@ for (const [reason, spec] of Object.entries({
     assert.equal(countInWest(cluster), 1)
   })
 
-test('the successor of a replica without a port or a check must open as many sockets', async () => {
-  const cluster = await startInZones(START_FIRST)
-  await cutOffWest(cluster, MINUTE_MS)
-  await cluster.store.update((view) => {
-    for (const task of cluster.tasks('web'))
-      view.update('task', { ...task, status: { ...task.status!, links: { sockets: 2, serviceIds: [] } } })
+for (const [sockets, what, expected] of [
+  [2, 'moves, and its successor must open as many', [2]],
+  [0, 'stays', []],
+] as const)
+  test(`a replica without a port or a check, whose node counts ${sockets} sockets, ${what}`, async () => {
+    const cluster = await startInZones(START_FIRST)
+    await cluster.store.update((view) => {
+      for (const node of [...view.list('node')])
+        view.update('node', { ...node, description: { ...node.description!, featureLevel: CANDIDATE_SOCKETS_LEVEL } })
+    })
+    await cutOffWest(cluster, 5 * MINUTE_MS)
+    const listCandidates = () => cluster.tasks('web').filter(({ isMoveCandidate }) => isMoveCandidate)
+    assert.deepEqual([listCandidates().length, cluster.moves], [1, []])
+    await cluster.store.update((view) => {
+      for (const task of cluster.tasks('web'))
+        view.update('task', { ...task, status: { ...task.status!, links: { sockets, serviceIds: [] } } })
+    })
+    await cluster.clock.run(MINUTE_MS)
+    assert.deepEqual(
+      cluster.moves.map(({ awaitedSockets }) => awaitedSockets),
+      expected,
+    )
+    assert.deepEqual(listCandidates(), [])
   })
-  await cluster.clock.run(4 * MINUTE_MS)
-  assert.deepEqual(
-    cluster.moves.map(({ awaitedSockets }) => awaitedSockets),
-    [2],
-  )
-})
 
 for (const [when, spec] of [
   ['without preferences', { ...SERVING, task: { placement: {} } }],
