@@ -118,12 +118,16 @@ function assertLines(output: string, expect: (lines: readonly string[]) => reado
   }
 }
 
+/** The last line has no newline, and dockerd adds none. */
+const toWritten = (lines: readonly string[] = []): readonly string[] =>
+  lines.map((line, index) => (index < lines.length - 1 ? `${line}\n` : line))
+
 /** Reads as Dozzle does, which takes each frame for a line and sends Go's zero time. */
 function assertFrames(path: string, written: readonly string[]): void {
   const url = `http://essaim${path}/logs?stdout=1&stderr=1&timestamps=1&since=-62135596800.000000000`
   const body = execFileSync('curl', ['--silent', '--fail', '--unix-socket', m1.socket, url], { maxBuffer: 1 << 26 })
   const frames = splitFrames(body).map(({ data }) => data.toString('latin1').replace(/^\S{29}Z /, ''))
-  assert.deepEqual(frames.map(shorten).sort(), written.map((line) => shorten(`${line}\n`)).sort(), path)
+  assert.deepEqual(frames.map(shorten).sort(), written.map(shorten).sort(), path)
 }
 
 /** A search responds in JSON, which replaces the bytes that are no UTF-8. */
@@ -179,9 +183,12 @@ for (const [name, flags, redirect] of [
     // Docker's client shows the output of a terminal only without names.
     if (name !== 'terminal') assertLines(await read(DOCKER, 'service', 'logs', name), all, 'docker')
     if (name !== 'terminal') {
-      assertFrames(`/services/${name}`, [...OUTPUT.values()].flat())
+      assertFrames(
+        `/services/${name}`,
+        [...OUTPUT.values()].flatMap((lines) => toWritten(lines)),
+      )
       const taskId = await m1.docker('service', 'ps', '--quiet', '--filter', `name=${name}.1`, name)
-      assertFrames(`/tasks/${taskId}`, OUTPUT.get(1) ?? [])
+      assertFrames(`/tasks/${taskId}`, toWritten(OUTPUT.get(1)))
     }
     const tail = await read(ESSAIM, 'service', 'logs', '--tail', String(TAIL), name)
     assertLines(tail, (lines) => all(lines).slice(-TAIL), 'tail')

@@ -27,6 +27,7 @@ export interface LogSelection {
 }
 
 const STDERR = 2
+const NEWLINE = 0x0a
 /** First API version with a separate media type for framed streams. */
 const FRAMED_TYPE_SINCE = 42
 
@@ -88,7 +89,8 @@ async function* readLines(
   }
 }
 
-function fromFoundLine({ Time, TaskID, ServiceID, NodeID, Stream, Text, Attributes = {} }: FoundLine): LogLine {
+function fromFoundLine(line: FoundLine): LogLine {
+  const { Time, TaskID, ServiceID, NodeID, Stream, Text, LacksNewline, Attributes = {} } = line
   return {
     taskId: TaskID,
     serviceId: ServiceID,
@@ -96,7 +98,7 @@ function fromFoundLine({ Time, TaskID, ServiceID, NodeID, Stream, Text, Attribut
     timestampS: Date.parse(`${Time.slice(0, 19)}Z`) / 1_000,
     timestampNanos: Number(Time.slice(20, -1)),
     stream: Stream === 'stderr' ? STDERR : 1,
-    data: Buffer.from(`${Text}\n`, 'latin1'),
+    data: Buffer.from(LacksNewline === true ? Text : `${Text}\n`, 'latin1'),
     attributes: Attributes,
   }
 }
@@ -154,6 +156,8 @@ function frame(line: LogLine, { tty, details, timestamps }: Format): Buffer {
   if (timestamps) parts.push(Buffer.from(`${formatTimestamp(line)} `))
   if (details) parts.push(Buffer.from(`${formatDetails(line)} `))
   parts.push(line.data)
+  // Clients ask for the details to print a task's name before each line, which must not continue that of another task.
+  if (details && line.data.at(-1) !== NEWLINE) parts.push(Buffer.of(NEWLINE))
   const payload = Buffer.concat(parts)
   if (tty) return payload
   const head = Buffer.alloc(8)

@@ -84,7 +84,9 @@ async function events(ctx: RouteContext, deps: SystemDeps): Promise<void> {
   const filters = ctx.query.filters()
   checkFilterKeys(filters, EVENT_FILTERS)
   const [since, until] = (['since', 'until'] as const).map((name) => {
-    const ns = parseInstantNs(name, ctx.query.text(name), deps.now())
+    const text = ctx.query.text(name)
+    // For logs, dockerd takes "0" for no limit. For events, it is the epoch.
+    const ns = text === '0' ? 0n : parseInstantNs(name, text, deps.now())
     // The time of an event is a number, so the limits have to be rounded in the same way.
     return ns === undefined ? undefined : Number(ns)
   })
@@ -94,7 +96,8 @@ async function events(ctx: RouteContext, deps: SystemDeps): Promise<void> {
     hasEvent(ctx.version, event) &&
     eventMatches(event, filters) &&
     (since === undefined || event.timeNano >= since) &&
-    (until === undefined || event.timeNano <= until)
+    // As in dockerd, `until=0` asks for all past events.
+    (until === undefined || until === 0 || event.timeNano <= until)
   const past = since === undefined && until === undefined ? [] : deps.history((since ?? 0) / 1e6)
   await follow(ctx, deps, past, isSelected, until)
 }

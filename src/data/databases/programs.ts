@@ -35,7 +35,8 @@ export async function readOutput(
 ): Promise<string> {
   const { batches } = await engine.logs(id, { stdout: true, stderr: true, follow: false, tail }, signal)
   let text = ''
-  for await (const { line } of joinedLines(batches)) text = (text + line.toString()).slice(-MAX_OUTPUT_LENGTH)
+  for await (const { line } of joinedLines(batches))
+    text = `${text}${line.toString().replace(/\n$/, '')}\n`.slice(-MAX_OUTPUT_LENGTH)
   return text.trim()
 }
 

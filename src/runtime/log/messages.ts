@@ -103,16 +103,10 @@ export async function* wholeLines(
   if (!assembly.empty) yield assembly.rest().map(({ stream, text }) => ({ stream, timestampNs, line: text }))
 }
 
-/**
- * Yields the whole lines of a log as copies, which stay valid. Each ends with a newline, because a line of another task
- * may follow it.
- */
+/** Yields the lines of `wholeLines` as copies, which stay valid. */
 export async function* joinedLines(batches: AsyncIterable<readonly LogLine[]>): AsyncGenerator<LogLine> {
   for await (const lines of wholeLines(batches, MAX_LINE_BYTES))
-    yield* lines.map(({ line, ...rest }) => ({
-      ...rest,
-      line: line.at(-1) === NEWLINE ? Buffer.from(line) : withNewline(line),
-    }))
+    yield* lines.map(({ line, ...rest }) => ({ ...rest, line: Buffer.from(line) }))
 }
 
 const withNewline = (text: Buffer): Buffer => Buffer.concat([text, Buffer.of(NEWLINE)])

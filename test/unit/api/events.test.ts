@@ -53,6 +53,27 @@ test('events are followed until a time that is months away', async (t) => {
   assert.equal(hasEnded, true)
 })
 
+for (const query of ['until=0', 'until=0.0', 'since=0&until=0'])
+  test(`${query} returns all past events and ends, as with dockerd`, async () => {
+    const past = { ...startOf('app:1'), time: 5, timeNano: 5e9 }
+    const deps = { now: () => 9_000, history: () => [past], subscribe: () => () => undefined } as unknown as SystemDeps
+    const written: EngineEvent[] = []
+    const ctx = {
+      version: 47,
+      query: new Query(new URLSearchParams(query)),
+      headers: {},
+      signal: new AbortController().signal,
+      jsonStream: () => ({ write: (event: EngineEvent) => written.push(event), end: () => undefined }),
+    } as unknown as RouteContext
+    await systemRoutes(deps)
+      .find(({ path }) => path === '/events')
+      ?.handle(ctx)
+    assert.deepEqual(
+      written.map(({ time }) => time),
+      [5],
+    )
+  })
+
 /** Requests the events of tasks. The test decides when the manager runs, and what its watches send. */
 function followTasks(t: TestContext, manager: { isRunning: boolean }) {
   const clock = new ManualClock()

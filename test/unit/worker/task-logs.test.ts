@@ -71,7 +71,7 @@ test('following a task before its container starts returns all output', async ()
   const controller = containerController(engineWith({ there: true, started: false }), () => TASK)
   const following = read(controller.logs(FOLLOW, never))
   await controller.start(never)
-  assert.deepEqual(await following, ['hello\n'])
+  assert.deepEqual(await following, ['hello'])
 })
 
 test('following ends when the start fails, the task is removed or the client disconnects', async () => {
@@ -95,7 +95,7 @@ test('a task has an empty log before it has a container, and after a prune has r
   const controller = containerController(engineWith(container), () => TASK)
   assert.deepEqual(await read(controller.logs({ ...FOLLOW, follow: false }, never)), [])
   Object.assign(container, { there: true, started: true })
-  assert.deepEqual(await read(controller.logs({ ...FOLLOW, follow: false }, never)), ['hello\n'])
+  assert.deepEqual(await read(controller.logs({ ...FOLLOW, follow: false }, never)), ['hello'])
   container.there = false
   assert.deepEqual(await read(controller.logs(FOLLOW, never)), [])
 })

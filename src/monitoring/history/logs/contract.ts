@@ -14,7 +14,7 @@ export interface LineFilter {
   readonly stream?: LogLineJson['Stream'] | undefined
   /** Number of lines from the end. A node sends them newest first. */
   readonly tail?: number | undefined
-  /** For `docker service logs`: lines have their `Attributes`, and each character of `Text` is one byte. */
+  /** For `docker service logs`: lines have `Attributes` and `LacksNewline`, and each character of `Text` is one byte. */
   readonly exact?: boolean
 }
 
@@ -32,7 +32,11 @@ export type VisibleStacks = readonly string[] | undefined
  * `Attributes` are the attributes that `logs --details` shows. The archive has none, because they may have values of
  * the environment.
  */
-export type FoundLine = LogLineJson & { readonly Attributes?: TaskLog['attributes'] | undefined }
+export type FoundLine = LogLineJson & {
+  readonly Attributes?: TaskLog['attributes'] | undefined
+  /** The task has written no newline after this text. */
+  readonly LacksNewline?: boolean | undefined
+}
 
 export interface FoundMessage extends LogSearchMessage {
   readonly Lines?: readonly FoundLine[] | undefined

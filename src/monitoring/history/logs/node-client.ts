@@ -72,7 +72,7 @@ export function searchNode(
         const lines = parseMessage(LOG_LINES, sent, 'bad-reply', 'list of lines')
         if (problem !== undefined) report(toMissing(node, problem))
         if (done) return
-        const named = lines.flatMap(({ Time, ServiceID, TaskID, Slot, Stream, Text, Attributes }) => {
+        const named = lines.flatMap(({ Time, ServiceID, TaskID, Slot, Stream, Text, Attributes, LacksNewline }) => {
           const Service = services.get(ServiceID)?.name
           return Service === undefined
             ? []
@@ -86,6 +86,7 @@ export function searchNode(
                 Stream,
                 Text,
                 Attributes: filter.exact ? Attributes : undefined,
+                LacksNewline: filter.exact ? LacksNewline : undefined,
               }
         })
         yield named

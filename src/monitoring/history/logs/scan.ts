@@ -77,7 +77,8 @@ export class BlockScanner {
     const Time = `${this.#toUtc(local, zone)}.${fraction.padEnd(9, '0')}Z`
     if (Time.startsWith('.') || (since && Time < since) || (until && Time >= until)) return undefined
     const { ServiceID, TaskID, Slot, Attributes } = origin
-    return { Time, ServiceID, TaskID, Slot, Stream, Text, Attributes }
+    const line = { Time, ServiceID, TaskID, Slot, Stream, Text, Attributes }
+    return this.#filter.exact === true && header[5] === 'P' ? { ...line, LacksNewline: true } : line
   }
 
   /** Returns '' for an impossible date. Most lines have the same second as the one before. */

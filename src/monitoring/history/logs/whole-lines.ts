@@ -33,8 +33,7 @@ export class LineJoiner {
     const [header = '', , , , stream = '', tag] = parseHeader(record, 0) ?? []
     const text = `${this.#unfinished.get(stream)?.text ?? ''}${record.slice(header.length)}`
     this.#unfinished.delete(stream)
-    if (tag !== 'P') return `${header}${text}\n`
-    if (text.length >= MAX_LINE_BYTES) return `${header.slice(0, -2)}F ${text}\n`
+    if (tag !== 'P' || text.length >= MAX_LINE_BYTES) return `${header}${text}\n`
     this.#unfinished.set(stream, { header, text })
     return ''
   }

@@ -49,6 +49,7 @@ export const LOG_LINES = listOf(
     Stream: STREAM,
     Text: z.string(),
     Attributes: z.optional(z.custom<Record<string, string>>(mapOf(isText))),
+    LacksNewline: z.optional(z.boolean()),
   }),
 )
 
