@@ -11,7 +11,6 @@ import { mayRun } from '../../../task-rules/task-life.ts'
 import { cleanSource, hostnameOf, isSpread, listPlaces, listStackVolumes, MOVE_LABEL } from '../../../volumes/index.ts'
 import type { ReadView } from '../../../store/index.ts'
 import type { Draft } from './draft.ts'
-import { findPreviousEntry } from './mentioned.ts'
 import { toNodeConstraint, withConstraint } from '../model/specs.ts'
 
 /** The node of each service, by the service's name. */
@@ -190,11 +189,7 @@ class HomePlanner {
     if (!isWriter && partner === undefined && directories.every(isEverywhere)) return undefined
     const [used, ...others] = this.#listUsedNodes(subject)
     if (others.length === 0) return used ?? partner?.node ?? this.#chooseByFiles(subject)
-    const earlierPaths = listBinds(findPreviousEntry(this.#draft.writer, name)?.spec).map(({ source }) =>
-      cleanSource(source),
-    )
-    if (directories.some(({ path, isWritable }) => isWritable && !earlierPaths.includes(path)))
-      this.#draft.report({ kind: 'scattered-host-directory', service: name, paths: listPaths(directories) })
+    if (isWriter) this.#draft.report({ kind: 'scattered-host-directory', service: name, paths: listPaths(directories) })
     return undefined
   }
 

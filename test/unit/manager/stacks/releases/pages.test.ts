@@ -38,8 +38,13 @@ const CASES: readonly (readonly [string, old: Page, fresh: Page, RegExp])[] = [
   ],
   ['a newly missing script rolls back', {}, { missing: ['/a.js'] }, /^failed .*https:\/\/shop.test\/a.js, which/],
   ['an old server error gets a note', { status: 502 }, { status: 500 }, /^complete .*responds with status 500/],
-  ['a renamed missing script gets a note', { missing: ['/a.js'] }, { missing: ['/b.js'] }, /^complete .*does not load/],
-  ['a fix with a missing script stays', { status: 500 }, { missing: ['/a.js'] }, /^complete/],
+  [
+    'a script that was missing before passes, even if renamed',
+    { missing: ['/a.js'] },
+    { missing: ['/b.js'] },
+    /^complete undefined $/,
+  ],
+  ['a fix with a missing script stays', { status: 500 }, { missing: ['/a.js'] }, /^complete .*does not load/],
   ['a new login passes without a note', {}, { status: 401 }, /^complete undefined $/],
 ]
 
