@@ -26,7 +26,7 @@ import { relative } from './files.ts'
 import { valueOf } from './interpolate.ts'
 import type { ComposeFile } from './load.ts'
 import { hostPath } from './mounts.ts'
-import { IMAGE_LABEL, nameOf, type StackFile } from './names.ts'
+import { IMAGE_LABEL, type StackFile } from './names.ts'
 import { NETWORK_REWRITES, toClusterNetworks } from './networks.ts'
 import { locate } from './places.ts'
 import { toSteps } from './pre-start.ts'
@@ -403,13 +403,9 @@ function toService(conversion: Conversion, stack: Stack, prepared: Prepared): Re
   }
 }
 
-function reportKeptSecrets({ file, stack, isNew, report }: Conversion, { secrets }: Stack): void {
+function reportKeptSecrets({ report }: Conversion, { secrets }: Stack): void {
   const kept = secrets.filter(({ external, data }) => !external && data === undefined)
-  for (const [key, secret] of file.project.secrets) {
-    const { name } = nameOf('secrets', key, secret, stack)
-    if (kept.some((each) => each.name === name) && isNew(`secrets.${key}`, true))
-      report({ kind: 'kept-secret', secret: name })
-  }
+  for (const { name } of kept) report({ kind: 'kept-secret', secret: name })
 }
 
 function toFile({ name, external, labels, data, templating, driver }: StackFile): ReleaseFile {
