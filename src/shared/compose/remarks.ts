@@ -11,7 +11,7 @@ import { isSame } from './values.ts'
 /** With `same-template`, the files are the same, but a variable in them may have had another value. */
 export type Comparison = 'same' | 'same-template' | 'different'
 
-/** Returns a function that compares a place, such as `services.web.cpu_shares`, with the files of an earlier release. */
+/** Returns a function that compares a place, such as `services.web.cpu_shares`, with an earlier release's files. */
 export function createComparison(file: ComposeFile, earlier: readonly ReleaseSource[]): (place: string) => Comparison {
   const trees = new Map<string, Tree>()
   const parse = (text: string): Tree => {

@@ -74,7 +74,7 @@ export async function pinAll(
   const running = existing.map(({ spec }) => imageOf(spec))
   const expectsNewest = mode === 'deploy' && sent.KeepsImages !== true
   const warnings = [...pinned.flatMap((each) => each?.warnings ?? []), ...describeKeptTags(choices, expectsNewest)]
-  // An image that the stack names already has had its warning, and must not block a release that repairs something else.
+  // An image that the stack names already has had its warning. It must not block the repair of something else.
   for (const image of new Set(pinned.flatMap((each) => each?.unknownImage ?? [])))
     if (!running.includes(image)) warnings.push(await checkUnknownImage(ctx, deps, image))
   const { failedLookups, foundVersions } = choices

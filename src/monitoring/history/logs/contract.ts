@@ -14,7 +14,9 @@ export interface LineFilter {
   readonly stream?: LogLineJson['Stream'] | undefined
   /** Number of lines from the end. A node sends them newest first. */
   readonly tail?: number | undefined
-  /** For `docker service logs`: lines have `Attributes` and `LacksNewline`, and each character of `Text` is one byte. */
+  /**
+   * For `docker service logs`: lines have `Attributes` and `LacksNewline`, and each character of `Text` is one byte.
+   */
   readonly exact?: boolean
 }
 
