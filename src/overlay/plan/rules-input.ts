@@ -73,7 +73,8 @@ export function meshPorts(model: Model): readonly RulesMeshPort[] {
   const ingress = overlaysInUse(model).find((network) => network.ingress)
   if (cluster === undefined || ingress === undefined) return []
   const endpoints = endpointsOn(cluster, ingress.id)
-  return servicesOn(cluster, ingress.id).flatMap(({ serviceId, ports }) => {
+  return servicesOn(cluster, ingress.id).flatMap((service) => {
+    const { serviceId, ports } = service
     const backends = backendsOf(endpoints, serviceId)
     return ports.flatMap((port): readonly RulesMeshPort[] => {
       if (port.hostAddress === undefined) return [{ ...port, serviceId, backends }]

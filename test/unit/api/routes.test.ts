@@ -8,7 +8,9 @@ import { unservedRoutes } from '../../../src/api/server.ts'
 
 const DIRECTORY = new URL('../../../src/api/routes/', import.meta.url)
 
-const served = readdirSync(DIRECTORY).flatMap((file) =>
+const FILES = readdirSync(DIRECTORY, { recursive: true, encoding: 'utf8' }).filter((name) => name.endsWith('.ts'))
+
+const served = FILES.flatMap((file) =>
   [...readFileSync(new URL(file, DIRECTORY), 'utf8').matchAll(/method: '([A-Z]+)',\s*path: '([^']+)'/g)].map(
     ([, method, path]) => `${method} ${path}`,
   ),
@@ -24,7 +26,7 @@ test('every route that is served is in the list, once', () => {
 })
 
 test('exactly those routes of Docker that stream, hijack or read archives are marked as long', () => {
-  const marked = [...readdirSync(DIRECTORY)].flatMap((file) =>
+  const marked = FILES.flatMap((file) =>
     [
       ...readFileSync(new URL(file, DIRECTORY), 'utf8').matchAll(
         /method: '([A-Z]+)',\s*path: '([^']+)',\s*role: '\w+',\s*(?:since: \w+,)?\s*long:/g,

@@ -15,7 +15,7 @@ const POINTS = {
   bridge: ['desired.ts', /function bridgePlan\(.*\{/, 'network.id'],
   rules: ['rules-input.ts', /function rulesBridge\(.*\{/, 'network.id'],
   entries: ['entries.ts', /plan\(endpoints: Endpoints\).*\{/, 'this.facts.network.id'],
-  ports: ['rules-input.ts', 'const addresses = backendsOf(endpoints, service.serviceId)', 'service.name'],
+  ports: ['rules-input.ts', 'const backends = backendsOf(endpoints, serviceId)', 'service.name'],
   encryption: ['encryption.ts', 'encrypted.size === 0) return undefined', '[...encrypted][0]'],
   containment: ['containment.ts', 'if (blocked === undefined) return []', 'endpoints[0].networkId'],
 } as const

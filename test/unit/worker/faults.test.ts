@@ -191,7 +191,7 @@ test("a task that cannot be converted for the proxy keeps its place, and others'
   const assign = async (assignment: HttpAssignment | undefined): Promise<void> => {
     addresses = [...assignment!.endpoints.values()].map((endpoints) => endpoints.map(({ address }) => address))
   }
-  const context = { clock: Object.assign(clock, { faults }), logger, routed: () => items, silentNodes: () => new Set() }
+  const context = { clock, faults, logger, routed: () => items, silentNodes: () => new Set() }
   const feature = httpRoutes({ assign, untilRequestsFinish: async () => undefined })(
     context as unknown as FeatureContext,
   )
