@@ -40,7 +40,8 @@ test('systemd restarts an essaimd that hangs, but none that works, and status re
     systemctl daemon-reload
     systemctl restart essaimd`)
   await eventually('the manager to serve', () => m1.run('essaim node ls'))
-  const [daemon, manager] = [await showUnit('MainPID'), await findManager()]
+  const daemon = await showUnit('MainPID')
+  const manager = await findManager()
   const readUs = async (property: string): Promise<number> => Number(await showUnit(`${property}TimestampMonotonic`))
   const isFedBeyondTimeout = async (): Promise<boolean> =>
     (await readUs('Watchdog')) - (await readUs('ActiveEnter')) > 25e6
