@@ -6101,6 +6101,9 @@ components:
           description: The user does not expect newer images. Without it, a request that changes nothing is refused if the tag of
             a service without data or `PullPolicy` has moved.
           type: boolean
+        NamesNewerImages:
+          description: "With `KeepsImages`: the plan still warns of such tags."
+          type: boolean
         RegistryAuth:
           description: The value of the header X-Registry-Auth for each image that needs one.
           type: object
@@ -6607,6 +6610,9 @@ components:
         KeepsImages:
           description: The user does not expect newer images. Without it, a request that changes nothing is refused if the tag of
             a service without data or `PullPolicy` has moved.
+          type: boolean
+        NamesNewerImages:
+          description: "With `KeepsImages`: the plan still warns of such tags."
           type: boolean
         Run:
           description: The name of one of the `Services`. The release only prepares a command with its settings, and changes no

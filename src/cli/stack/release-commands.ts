@@ -148,7 +148,7 @@ const diff: CommandSpec = {
   options: [...PROJECT_OPTIONS, { flags: '--exit-code', help: 'Exit with status 2 if something would change' }],
   async run(cli, [stack = ''], options) {
     const { request, finalNote, reminders } = await readProject(cli, { stack }, options, false)
-    const plan = await showPlan(cli, stack, { ...request, Confirmed: readConsents(options) })
+    const plan = await showPlan(cli, stack, { ...request, NamesNewerImages: true, Confirmed: readConsents(options) })
     if (!plan.Changes.some(isEdit)) cli.stderr.write(toLines(reminders))
     cli.stderr.write(finalNote)
     // Every deployment runs the finished services again, so that is no difference.

@@ -73,7 +73,8 @@ export async function pinAll(
   const builds = desired.builds.map((build) => (mode === 'pull' ? withNewestBases(build) : build))
   const running = existing.map(({ spec }) => imageOf(spec))
   const expectsNewest = mode === 'deploy' && sent.KeepsImages !== true
-  const warnings = [...pinned.flatMap((each) => each?.warnings ?? []), ...describeKeptTags(choices, expectsNewest)]
+  const namesNewer = expectsNewest || sent.NamesNewerImages === true
+  const warnings = [...pinned.flatMap((each) => each?.warnings ?? []), ...describeKeptTags(choices, namesNewer)]
   // An image that the stack names already has had its warning. It must not block the repair of something else.
   for (const image of new Set(pinned.flatMap((each) => each?.unknownImage ?? [])))
     if (!running.includes(image)) warnings.push(await checkUnknownImage(ctx, deps, image))
@@ -103,11 +104,11 @@ function toSentService(
 
 const withNewestBases = (build: BuildSpec): BuildSpec => ({ ...build, pull: build.dockerfile !== SHIPPED_DOCKERFILE })
 
-/** @param expectsNewest Docker's `stack deploy` would take the newest versions. For other users, `status` names them */
-function describeKeptTags({ outdatedTags, refusedTags }: TagChoices, expectsNewest: boolean): readonly string[] {
+/** @param namesNewer false for users who do not expect the newest versions. `status` tells them about those */
+function describeKeptTags({ outdatedTags, refusedTags }: TagChoices, namesNewer: boolean): readonly string[] {
   const advice = 'add --pull to get them, or decide with the pull_policy "always" or "missing"'
   const warnings: string[] = []
-  if (expectsNewest && outdatedTags.length > 0)
+  if (namesNewer && outdatedTags.length > 0)
     warnings.push(`newer versions are not deployed: ${outdatedTags.join(', ')}; ${advice}`)
   if (refusedTags.length > 0)
     warnings.push(

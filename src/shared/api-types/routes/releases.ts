@@ -317,6 +317,8 @@ export const ReleaseRequest = z.object({
    * service without data or `PullPolicy` has moved.
    */
   KeepsImages: z.optional(FLAG),
+  /** With `KeepsImages`: the plan still warns of such tags. */
+  NamesNewerImages: z.optional(FLAG),
   /** The value of the header X-Registry-Auth for each image that needs one. */
   RegistryAuth: z.optional(TEXT_MAP),
   /**
