@@ -8,7 +8,6 @@ import { conflict, EssaimError, hasClass, invalidArgument } from '../shared/base
 import type { Ipv6Relay } from './ipv6-relay.ts'
 import type { Kernel } from './linux/kernel.ts'
 import type { HostPortBinding, PortProtocol } from './contract.ts'
-import { RecordSet } from './plan/record-set.ts'
 
 const WILDCARD = '0.0.0.0'
 const WILDCARD6 = '::'
@@ -25,18 +24,15 @@ interface Held {
 }
 
 const orWildcard = (address: string): string => (address === '' ? WILDCARD : address)
-const clashesWith = (held: Held, protocol: PortProtocol, address: string, port: number): boolean =>
-  held.protocol === protocol &&
-  held.port === port &&
+const clashesWith = (held: Held, address: string): boolean =>
   held.address.includes(':') === address.includes(':') &&
   (held.address === address || [held.address, address].some((each) => each === WILDCARD || each === WILDCARD6))
 
 export class PortHolder {
   readonly #kernel: Kernel
   readonly #relay: Ipv6Relay
-  readonly #held = new Set<Held>()
-  /** The sockets with `relayOnly`. */
-  readonly #relayed = new RecordSet<Pick<Held, 'protocol' | 'port'>>(['protocol', 'port'])
+  /** The sockets by their port's number. A service can publish thousands of ports. */
+  readonly #held = new Map<number, readonly Held[]>()
 
   constructor(kernel: Kernel, relay: Ipv6Relay) {
     this.#kernel = kernel
@@ -74,7 +70,8 @@ export class PortHolder {
   /** Returns the bindings, plus a copy with the address `::` for each binding whose IPv6 clients the relay serves. */
   withRelayed(bindings: readonly HostPortBinding[]): readonly HostPortBinding[] {
     const relayed = bindings.filter(
-      ({ hostAddress, protocol, hostPort }) => hostAddress === '' && this.#relayed.has({ protocol, port: hostPort }),
+      ({ hostAddress, protocol, hostPort }) =>
+        hostAddress === '' && this.#listHeld(protocol, hostPort).some(({ relayOnly }) => relayOnly),
     )
     return [...bindings, ...relayed.map((binding) => ({ ...binding, hostAddress: WILDCARD6 }))]
   }
@@ -83,30 +80,29 @@ export class PortHolder {
   async release(bindings: readonly HostPortBinding[]): Promise<void> {
     for (const binding of bindings) {
       const address = orWildcard(binding.hostAddress)
-      const held = [...this.#held].find(
-        (entry) =>
-          !entry.relayOnly &&
-          entry.protocol === binding.protocol &&
-          entry.address === address &&
-          entry.port === binding.hostPort,
+      const held = this.#listHeld(binding.protocol, binding.hostPort).find(
+        (entry) => !entry.relayOnly && entry.address === address,
       )
       if (held === undefined) continue
       await this.#close(held)
       // Also close the additional socket for IPv6 clients.
-      const relaySocket = [...this.#held].find(
-        (entry) =>
-          entry.relayOnly &&
-          address === WILDCARD &&
-          entry.protocol === binding.protocol &&
-          entry.port === binding.hostPort,
-      )
-      if (relaySocket !== undefined) await this.#close(relaySocket)
+      const relaySocket = this.#listHeld(binding.protocol, binding.hostPort).find(({ relayOnly }) => relayOnly)
+      if (address === WILDCARD && relaySocket !== undefined) await this.#close(relaySocket)
     }
   }
 
+  #listHeld(protocol: PortProtocol, port: number): readonly Held[] {
+    return this.#held.get(port)?.filter((held) => held.protocol === protocol) ?? []
+  }
+
+  #remember(held: Held): void {
+    this.#held.set(held.port, [...(this.#held.get(held.port) ?? []), held])
+  }
+
   async #close(held: Held): Promise<void> {
-    this.#held.delete(held)
-    if (held.relayOnly) this.#relayed.delete(held)
+    const others = this.#held.get(held.port)?.filter((each) => each !== held) ?? []
+    if (others.length > 0) this.#held.set(held.port, others)
+    else this.#held.delete(held.port)
     if (!this.#relay.end(held.fd)) await this.#kernel.run([{ do: 'socket.close', fd: held.fd }])
   }
 
@@ -118,8 +114,7 @@ export class PortHolder {
     try {
       const [result] = await this.#kernel.run([{ do: 'socket.open', ns: '', protocol, address: WILDCARD6, port }])
       const { fd } = result as OpenedSocket
-      this.#held.add({ protocol, address: WILDCARD6, port, fd, relayOnly: true })
-      this.#relayed.add({ protocol, port })
+      this.#remember({ protocol, address: WILDCARD6, port, fd, relayOnly: true })
       this.#relay.serve(fd, { protocol, hostAddress: WILDCARD6, hostPort: port })
     } catch (thrown) {
       if (!(thrown instanceof EssaimError)) throw thrown
@@ -160,7 +155,7 @@ export class PortHolder {
   }
 
   async #open(protocol: PortProtocol, address: string, port: number): Promise<OpenedSocket> {
-    const clashes = port === 0 ? [] : [...this.#held].filter((held) => clashesWith(held, protocol, address, port))
+    const clashes = this.#listHeld(protocol, port).filter((held) => clashesWith(held, address))
     if (clashes.some((held) => !held.relayOnly)) {
       throw conflict('port-allocated', `Bind for ${address}:${port} failed: port is already allocated`, {
         facts: { address, port, protocol },
@@ -170,7 +165,7 @@ export class PortHolder {
     try {
       const [result] = await this.#kernel.run([{ do: 'socket.open', ns: '', protocol, address, port }])
       const opened = result as OpenedSocket
-      this.#held.add({ protocol, address, port: opened.port, fd: opened.fd, relayOnly: false })
+      this.#remember({ protocol, address, port: opened.port, fd: opened.fd, relayOnly: false })
       if (protocol !== 'sctp' && address.includes(':'))
         this.#relay.serve(opened.fd, { protocol, hostAddress: address, hostPort: opened.port })
       return opened

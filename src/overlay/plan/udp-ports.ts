@@ -7,6 +7,7 @@
 import type { Family } from '../../shared/ipam/prefix.ts'
 import type { UdpPort } from '../model/steps.ts'
 import type { HostRulesInput } from '../rules/host.ts'
+import { isSameData } from './same-data.ts'
 
 export type UdpPorts = ReadonlyMap<string, UdpPort>
 
@@ -28,9 +29,7 @@ function* portsOfFamily(family: Family, { forwards, mesh }: HostRulesInput): Ite
 /** Returns the ports that were opened, changed or closed. Closed ports have no targets. */
 export function changedPorts(before: UdpPorts, after: UdpPorts): readonly UdpPort[] {
   return [
-    ...[...after]
-      .filter(([key, port]) => JSON.stringify(before.get(key)) !== JSON.stringify(port))
-      .map(([, port]) => port),
+    ...[...after].filter(([key, port]) => !isSameData(before.get(key), port)).map(([, port]) => port),
     ...[...before].filter(([key]) => !after.has(key)).map(([, port]) => ({ ...port, targets: [] })),
   ]
 }
