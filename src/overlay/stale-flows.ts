@@ -21,6 +21,8 @@ const GONE = ['ENOENT']
 const KINDS = ['dead', 'moved', 'silent'] as const
 type Kind = (typeof KINDS)[number]
 
+const hasAddresses = (flows: Required<FlowsToEnd>): boolean => KINDS.some((kind) => flows[kind].length > 0)
+
 /** Two states of the cluster, with their endpoints at the addresses where they may differ. */
 export interface ClusterChange {
   readonly before: ClusterNetworkState | undefined
@@ -47,9 +49,8 @@ export class StaleFlows {
   }
   #revision = 0
   #programmedRevision = 0
-  /** The last revision with flows that the host may have, and the last one for which the host was searched. */
-  #hostRevision = 0
-  #searchedHostRevision = 0
+  /** The addresses to which the host may have flows, with their revisions. Each one can cost a walk through all flows. */
+  readonly #hostAddresses = new Map<string, number>()
   #search: Promise<void> | undefined
 
   constructor(components: StaleFlowsComponents) {
@@ -64,7 +65,7 @@ export class StaleFlows {
   /** Adds the flows that an earlier process has not ended. It is unknown where they are. */
   resume(flows: FlowsToEnd, cluster: ClusterNetworkState | undefined): void {
     this.#add(flows, cluster, cluster?.endpoints ?? [])
-    this.#hostRevision = this.#revision
+    for (const kind of KINDS) for (const address of flows[kind] ?? []) this.#hostAddresses.set(address, this.#revision)
   }
 
   /** Adds the flows that a new state ends. Spares the dead addresses that it uses again, also in a running search. */
@@ -72,9 +73,11 @@ export class StaleFlows {
     this.#add(flows, after, later)
     // The host's flows to a moved address are those of UDP ports, which `flows.redirect` ends.
     const lost = new Set([...flows.dead, ...(flows.silent ?? [])])
-    const isLost = (endpoint: Endpoints[number]): boolean => lost.has(addressPart(endpoint.address))
-    if (before !== undefined && earlier.some((endpoint) => isLost(endpoint) && isReachableFromHost(before, endpoint)))
-      this.#hostRevision = this.#revision
+    for (const endpoint of earlier) {
+      if (before === undefined || !lost.has(addressPart(endpoint.address))) continue
+      if (!isReachableFromHost(before, endpoint)) continue
+      for (const address of addressesOf(before, endpoint)) this.#hostAddresses.set(address, this.#revision)
+    }
   }
 
   #add(flows: FlowsToEnd, cluster: ClusterNetworkState | undefined, endpoints: Endpoints): void {
@@ -110,7 +113,7 @@ export class StaleFlows {
       } while (this.#hasWork())
     } catch (error) {
       this.#components.logger.warn({ error }, 'cannot delete tracked connections to removed addresses')
-      for (const addresses of Object.values(this.#addresses))
+      for (const addresses of [...Object.values(this.#addresses), this.#hostAddresses])
         for (const address of [...addresses.keys()].slice(0, -RETRY_LIMIT)) addresses.delete(address)
     } finally {
       this.#search = undefined
@@ -120,14 +123,15 @@ export class StaleFlows {
   /** @throws the first failure, after all namespaces were tried */
   async #searchNamespaces(revision: number): Promise<void> {
     const failures: unknown[] = []
-    const host = this.#hostRevision > this.#searchedHostRevision ? [''] : []
-    for (const ns of [...host, ...(await this.#findClients(this.#upTo(revision)))]) {
-      const options = ns === '' ? { probeMark: PROBE_MARK } : { tolerate: GONE }
-      const step: KernelStep = { do: 'flows.reset', ns, flows: this.#upTo(revision), ...options }
-      await this.#components.kernel.run([step]).catch((error: unknown) => failures.push(error))
-    }
+    const run = (step: KernelStep): Promise<unknown> =>
+      this.#components.kernel.run([step]).catch((error: unknown) => failures.push(error))
+    // This comes first, so that the caller of `end` has saved the new state before any flow ends.
+    const clients = await this.#findClients(this.#upTo(revision))
+    const ofHost = this.#upTo(revision, (address) => this.#hostAddresses.has(address))
+    if (hasAddresses(ofHost)) await run({ do: 'flows.reset', ns: '', flows: ofHost, probeMark: PROBE_MARK })
+    for (const ns of clients) await run({ do: 'flows.reset', ns, flows: this.#upTo(revision), tolerate: GONE })
     if (failures.length > 0) throw failures[0]
-    this.#searchedHostRevision = revision
+    for (const [address, added] of this.#hostAddresses) if (added <= revision) this.#hostAddresses.delete(address)
   }
 
   /** Returns the namespaces of the containers that may have some of the flows. */
@@ -146,14 +150,16 @@ export class StaleFlows {
     return clients.filter((record) => !unaffected.has(record)).map(({ netnsPath }) => netnsPath)
   }
 
-  #upTo(revision: number): Required<FlowsToEnd> {
+  #upTo(revision: number, isWanted: (address: string) => boolean = () => true): Required<FlowsToEnd> {
     const list = (kind: Kind): readonly string[] =>
-      [...this.#addresses[kind]].filter(([, added]) => added <= revision).map(([address]) => address)
+      [...this.#addresses[kind]]
+        .filter(([address, added]) => added <= revision && isWanted(address))
+        .map(([address]) => address)
     return { dead: list('dead'), moved: list('moved'), silent: list('silent') }
   }
 
   #hasWork(): boolean {
-    return Object.values(this.#upTo(this.#programmedRevision)).some((addresses) => addresses.length > 0)
+    return hasAddresses(this.#upTo(this.#programmedRevision))
   }
 
   #save(): void {

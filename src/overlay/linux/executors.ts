@@ -8,7 +8,7 @@ import { WIREGUARD_LINK } from '../model/names.ts'
 import { CONNECTION, OVERLAY_MARK, planRouting } from '../model/routing.ts'
 import { TABLE } from '../model/ruleset.ts'
 import { openProbeSocket, probeClient } from './client-probe.ts'
-import { deleteFlow, destroyTcpSocket, flowsTo, hasFlows, IPPROTO_TCP, IPPROTO_UDP, type Flow } from './conntrack.ts'
+import { deleteFlow, destroyTcpSocket, flowsTo, IPPROTO_TCP, IPPROTO_UDP, type Flow } from './conntrack.ts'
 import { mayHaveFlows } from './contacts.ts'
 import { familyOf } from './addresses.ts'
 import { AF_INET } from './libc.ts'
@@ -185,7 +185,6 @@ const MAX_PROBES = 10_000
 
 function resetFlows(spaces: Namespaces, step: StepOf<'flows.reset'>): void {
   const netfilter = spaces.netfilter(step.ns)
-  if (!hasFlows(netfilter)) return
   const dead = new Set(step.flows.dead)
   const silent = new Set(step.flows.silent)
   const remote: Flow[] = []

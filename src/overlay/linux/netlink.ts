@@ -204,6 +204,26 @@ export function parseAttributes(data: Buffer): Attributes {
   return attributes
 }
 
+/**
+ * Returns a nested attribute, given its type at each level. For a few attributes, this is several times faster than
+ * `parseAttributes`.
+ */
+export function findAttribute(data: Buffer, path: readonly number[]): Buffer | undefined {
+  let start = 0
+  let end = data.length
+  for (const type of path) {
+    for (;;) {
+      const length = start + 4 <= end ? data.readUInt16LE(start) : 0
+      if (length < 4 || start + length > end) return undefined
+      if ((data.readUInt16LE(start + 2) & NLA_TYPE_MASK) === type) break
+      start += (length + 3) & ~3
+    }
+    end = start + data.readUInt16LE(start)
+    start += 4
+  }
+  return data.subarray(start, end)
+}
+
 /** Returns the items of a list, whose attributes all have the same type. */
 export function parseList(data: Buffer | undefined): readonly Buffer[] {
   const items: Buffer[] = []

@@ -1,19 +1,17 @@
 /** Deletes the host's UDP flows that do not lead to the targets of their port. `plan/udp-ports.ts` says why. */
 import { networkInterfaces } from 'node:os'
 import type { UdpPort } from '../model/steps.ts'
-import { deleteFlow, IPPROTO_UDP, visitFlows, type Flow } from './conntrack.ts'
+import { deleteFlow, udpFlowsTo, type Flow } from './conntrack.ts'
 import type { NetlinkSocket } from './netlink.ts'
 
 export function redirectFlows(netfilter: NetlinkSocket, ports: readonly UdpPort[]): void {
   const own = new Set(Object.values(networkInterfaces()).flatMap((all = []) => all.map(({ address }) => address)))
   const isLocal = (address: string): boolean => own.has(address) || address.startsWith('127.')
   const byNumber = Map.groupBy(ports, ({ port }) => port)
-  const wrong: Flow[] = []
-  visitFlows(netfilter, (flow) => {
-    const candidates = flow.original.protocol === IPPROTO_UDP ? byNumber.get(flow.original.destinationPort) : undefined
-    if (candidates?.some((port) => isMisdirected(flow, port, isLocal))) wrong.push(flow)
-  })
-  for (const flow of wrong) deleteFlow(netfilter, flow)
+  for (const flow of udpFlowsTo(netfilter, ports)) {
+    const candidates = byNumber.get(flow.original.destinationPort) ?? []
+    if (candidates.some((port) => isMisdirected(flow, port, isLocal))) deleteFlow(netfilter, flow)
+  }
 }
 
 /**

@@ -17,7 +17,9 @@ const CLUSTER = {
 /** The node has no containers, so only the host can be searched. The first `failures` searches fail. */
 function createNode(failures = 0) {
   let searches = 0
+  const sought: string[] = []
   const run = async (steps: readonly KernelStep[]) => {
+    for (const step of steps) if (step.do === 'flows.reset') sought.push(...step.flows.dead)
     if (steps.length > 0 && (searches += 1) <= failures) throw new Error('the search fails')
     return []
   }
@@ -25,8 +27,13 @@ function createNode(failures = 0) {
   const flows = new StaleFlows({ state: state as unknown as PlaneState, kernel: { run }, logger: silentLogger })
   return {
     flows,
-    lose(lost: Partial<FlowsToEnd>, place: { readonly networkId: string; readonly nodeId: string }): void {
-      const earlier = [{ ...place, address: `${ADDRESS}/24` }] as unknown as ClusterNetworkState['endpoints']
+    sought,
+    lose(
+      lost: Partial<FlowsToEnd>,
+      place: { readonly networkId: string; readonly nodeId: string },
+      address = ADDRESS,
+    ): void {
+      const earlier = [{ ...place, address: `${address}/24` }] as unknown as ClusterNetworkState['endpoints']
       flows.add({ ...NO_FLOWS, ...lost }, { before: CLUSTER, after: CLUSTER, earlier, later: [] })
     },
     async countSearches(): Promise<number> {
@@ -49,6 +56,14 @@ for (const [kind, networkId, nodeId, isSearched] of [
     node.lose({ [kind]: [ADDRESS] }, { networkId, nodeId })
     assert.equal(await node.countSearches(), Number(isSearched))
   })
+
+test('the host is searched only for those addresses of a task that it can reach', async () => {
+  const node = createNode()
+  node.lose({ dead: [ADDRESS] }, { networkId: 'backend', nodeId: 'other' })
+  node.lose({ dead: ['10.255.0.5'] }, { networkId: 'ingress', nodeId: 'other' }, '10.255.0.5')
+  await node.countSearches()
+  assert.deepEqual(node.sought, ['10.255.0.5'])
+})
 
 test('a failed search of the host is repeated with the next change, and a successful one is not', async () => {
   const node = createNode(1)
