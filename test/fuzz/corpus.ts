@@ -17,6 +17,10 @@ const MANAGER_ONLY_CALLS = new Set([
   'Control/UpdateCluster',
   'Control/UpdateNode',
   'Control/RemoveNode',
+  // An empty message switches these features off, and closes their ports.
+  'Control/UpdateHttp',
+  'Control/UpdateApi',
+  'Control/UpdateDashboard',
   'Membership/Join',
   'Membership/Leave',
   'LocalManager/Stop',

@@ -1,7 +1,7 @@
 /**
- * Runs fuzzing rounds against a cluster. After each round, the same processes must still run and accept writes. There
- * must be no internal error, and the growth of logs and memory must be within limits. A flood must also cost no
- * more than `cost.ts` allows.
+ * Runs fuzzing rounds against a cluster. After each round, the same processes must still run, listen and accept
+ * writes. There must be no internal error, and the growth of logs and memory must be within limits. A flood must also
+ * cost no more than `cost.ts` allows.
  */
 import assert from 'node:assert/strict'
 import { execFile, spawn } from 'node:child_process'
@@ -199,6 +199,7 @@ export class FuzzSession {
     if (raftTerm !== baseline.raftTerm)
       found.push(`the only manager was deposed: term ${raftTerm} after ${baseline.raftTerm}`)
     if (daemon !== baseline.daemonPid) found.push('essaimd is another process')
+    for (const port of await this.#listClosedPorts()) found.push(`the port ${port} no longer listens`)
     const grown = {
       manager: residentBytes(pid) - baseline.managerBytes,
       essaimd: residentBytes(daemon) - baseline.daemonBytes,
@@ -215,6 +216,16 @@ export class FuzzSession {
     if (complaints.length > MAX_WARNINGS_PER_ROUND)
       found.push(`${complaints.length} warnings, as ${JSON.stringify(complaints.slice(-3)).slice(0, 1_000)}`)
     return found
+  }
+
+  /** Returns the manager's TCP ports that have been closed. Later rounds would test nothing there. */
+  async #listClosedPorts(): Promise<readonly PortName[]> {
+    const sockets = await this.#parts.manager.host.run(['ss', '--listening', '--tcp', '--numeric', '--no-header'])
+    return this.ports.filter((name) => {
+      const { transport, from } = PORTS[name]
+      const { port } = this.#placeOf(name)
+      return transport !== 'udp' && from !== 'container' && port !== undefined && !sockets.includes(`:${port} `)
+    })
   }
 
   /** Makes a change that needs a majority of managers. */
