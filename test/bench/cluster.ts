@@ -3,6 +3,7 @@
  * three services of three replicas. One of these services publishes a port.
  *
  *     npm run bench -- cluster [--json] [--stacks 10] [--seconds 60] [--peer dockerd|none]
+ *     npm run bench -- cluster --busy [--json] [--stacks 10] [--seconds 60]
  *
  * Peer: a swarm of dockerd 26.1, with the same files and commands. The clusters run one after the other, once each, so
  * the machine must be quiet. `--seconds` is the length of the idle measurement.
@@ -10,6 +11,11 @@
  * A step ends when the nodes have exactly the expected processes, and a manager agrees. No requests are sent, because
  * Swarm's published ports need a kernel with IPVS. CPU time is that of the nodes' cgroups, so it includes all helpers
  * and the containers, but not the client.
+ *
+ * `--busy` has no peer. It updates the stacks on a quiet cluster, and again with 90,000 tracked connections, requests
+ * through a route and a published port, health checks, logs and an open dashboard (kit/busy-cluster.ts). The second
+ * update should take at most 1.5 times as long, if that load leaves a core free. Some requests fail, because the
+ * servers neither finish their requests when they stop nor have a health check.
  */
 import assert from 'node:assert/strict'
 import { writeFileSync } from 'node:fs'
@@ -17,13 +23,15 @@ import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
 import { eventually } from '../kit/cluster.ts'
-import { formSwarm, IMAGE, PEER_KIND, startNetwork, type BenchEngine } from './kit/engines.ts'
+import { makeBusy, ROUTE_LABELS } from './kit/busy-cluster.ts'
+import { formSwarm, IMAGE, PEER_KIND, startNetwork, type BenchEngine, type BenchNetwork } from './kit/engines.ts'
 import { findProcesses } from './kit/memory-of.ts'
 import { median, print, row, type Row } from './kit/rows.ts'
 
 const { values: options } = parseArgs({
   options: {
     json: { type: 'boolean' },
+    busy: { type: 'boolean', default: false },
     stacks: { type: 'string', default: '10' },
     seconds: { type: 'string', default: '60' },
     peer: { type: 'string', default: 'dockerd' },
@@ -54,7 +62,9 @@ function createStack(port: number, version: string): object {
     command: ['sh', '-c', `trap "exit 0" TERM; httpd -f -r ${version} & wait`],
     deploy: { replicas: REPLICAS, update_config: { parallelism: 1, order: 'stop-first' } },
   }
-  return { version: '3.8', services: { web: { ...service, ports: [`${port}:80`] }, api: service, admin: service } }
+  const labels = options.busy && port === FIRST_PORT ? ROUTE_LABELS : {}
+  const web = { ...service, ports: [`${port}:80`], deploy: { ...service.deploy, labels } }
+  return { version: '3.8', services: { web, api: service, admin: service } }
 }
 
 async function deploy(nodes: Nodes, directory: string, version: string): Promise<void> {
@@ -108,14 +118,15 @@ async function cutPower(nodes: Nodes): Promise<void> {
   await delay(CLEANUP_MS)
 }
 
+const readCpuSeconds = (nodes: Nodes): number => nodes.reduce((sum, node) => sum + node.cpuSeconds(), 0)
+
 async function measureStep(name: string, nodes: Nodes, work: () => Promise<void>): Promise<readonly Row[]> {
-  const readCpuSeconds = (): number => nodes.reduce((sum, node) => sum + node.cpuSeconds(), 0)
-  const cpuBefore = readCpuSeconds()
+  const cpuBefore = readCpuSeconds(nodes)
   const startedMs = performance.now()
   await work()
   const seconds = (performance.now() - startedMs) / 1_000
   await delay(CLEANUP_MS)
-  const cpuSeconds = readCpuSeconds() - cpuBefore
+  const cpuSeconds = readCpuSeconds(nodes) - cpuBefore
   process.stderr.write(`${nodes[0]!.kind}, ${name}: ${seconds.toFixed(1)} s, ${cpuSeconds.toFixed(1)} s of CPU\n`)
   return [row(name, seconds, 's'), row(`${name}: CPU`, cpuSeconds, 's')]
 }
@@ -147,12 +158,17 @@ async function measureIdle(nodes: Nodes): Promise<readonly Row[]> {
   return rows
 }
 
-async function measure(kind: BenchEngine['kind']): Promise<readonly Row[]> {
-  await using network = await startNetwork()
+async function startSwarm(network: BenchNetwork, kind: BenchEngine['kind']): Promise<Nodes> {
   const nodes: BenchEngine[] = []
   while (nodes.length < NODES) nodes.push(await network.add(kind))
   await formSwarm(nodes, MANAGERS)
   await delay(CLEANUP_MS)
+  return nodes
+}
+
+async function measure(kind: BenchEngine['kind']): Promise<readonly Row[]> {
+  await using network = await startNetwork()
+  const nodes = await startSwarm(network, kind)
   const deployment = await measureStep('deploy all stacks', nodes, () => deploy(nodes, network.directory, 'v1'))
   const idle = await measureIdle(nodes)
   const update = await measureStep('update all stacks', nodes, () => deploy(nodes, network.directory, 'v2'))
@@ -165,6 +181,35 @@ async function measure(kind: BenchEngine['kind']): Promise<readonly Row[]> {
   return [...deployment, ...update, ...recovery, ...removal, ...idle]
 }
 
-const ours = await measure('essaimd')
-const peer = options.peer === 'none' ? [] : await measure(PEER_KIND)
-print(ours.map(({ name, value, unit }, index) => row(name, value, unit, peer[index]?.value)))
+async function measureBusy(): Promise<readonly Row[]> {
+  await using network = await startNetwork()
+  const nodes = await startSwarm(network, 'essaimd')
+  await nodes[0]!.essaim('http', 'enable')
+  await deploy(nodes, network.directory, 'v1')
+  // Otherwise only the second of the measured updates would run compiled code.
+  await deploy(nodes, network.directory, 'v2')
+  await delay(CLEANUP_MS)
+  const quiet = await measureStep('update, quiet', nodes, () => deploy(nodes, network.directory, 'v3'))
+  await using cluster = await makeBusy({ network, nodes, publishedPort: FIRST_PORT, replicas: REPLICAS })
+  const cpuBefore = readCpuSeconds(nodes)
+  await delay(IDLE_MS)
+  const cores = (readCpuSeconds(nodes) - cpuBefore) / (IDLE_MS / 1_000)
+  const busy = await measureStep('update, busy', nodes, () => deploy(nodes, network.directory, 'v4'))
+  const { responses, failures } = await cluster.stopRequests()
+  const failed = Object.values(failures).reduce((sum, count) => sum + count, 0)
+  return [
+    ...quiet,
+    ...busy,
+    row('the busy update takes longer by a factor of (goal 1.5)', busy[0]!.value / quiet[0]!.value, ''),
+    row('the load alone: CPU of the nodes', cores, 'cores'),
+    row('requests that have failed', (100 * failed) / (responses + failed), '%'),
+  ]
+}
+
+async function compareWithPeer(): Promise<readonly Row[]> {
+  const ours = await measure('essaimd')
+  const peer = options.peer === 'none' ? [] : await measure(PEER_KIND)
+  return ours.map(({ name, value, unit }, index) => row(name, value, unit, peer[index]?.value))
+}
+
+print(options.busy ? await measureBusy() : await compareWithPeer())

@@ -200,6 +200,7 @@ export async function startPair(options: { readonly peer?: boolean } = {}): Prom
 
 export interface BenchNetwork extends AsyncDisposable {
   readonly directory: string
+  readonly hosts: HostNetwork
   /** Starts an engine on its own host, and imports the image. */
   add(kind: BenchEngine['kind']): Promise<BenchEngine>
   /** Starts an engine again after `host.kill()`. Only its disk and its count of CPU time are preserved. */
@@ -247,7 +248,7 @@ export async function startNetwork(): Promise<BenchNetwork> {
   try {
     await network.start()
     const archive = await busyboxArchive(directory)
-    return { directory, add: (kind) => add(kind, archive), startAgain, [Symbol.asyncDispose]: dispose }
+    return { directory, hosts: network, add: (kind) => add(kind, archive), startAgain, [Symbol.asyncDispose]: dispose }
   } catch (error) {
     await dispose()
     throw error
