@@ -49,7 +49,7 @@ export class StaleFlows {
   }
   #revision = 0
   #programmedRevision = 0
-  /** The addresses to which the host may have flows, with their revisions. Each one can cost a walk through all flows. */
+  /** Addresses to which the host may have flows, with their revisions. Each can cost a walk through the table. */
   readonly #hostAddresses = new Map<string, number>()
   #search: Promise<void> | undefined
 

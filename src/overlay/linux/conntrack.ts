@@ -177,8 +177,8 @@ function requestUdp(family: number, calledPort: number | undefined): MessageWrit
 }
 
 /**
- * Returns the flows whose attributes `isWanted` accepts. Lists all flows once instead of sending the requests if that is
- * cheaper, or if the kernel cannot filter.
+ * Returns the flows whose attributes `isWanted` accepts. Lists all flows once instead of sending the requests if that
+ * is cheaper, or if the kernel cannot filter.
  *
  * @param requests filtered listings that together contain each wanted flow once
  */

@@ -13,7 +13,9 @@ import { trackFlow, type TrackedFlow } from '../../kit/tracked-flows.ts'
 const BYSTANDERS = 40_000
 
 const VIP = '10.0.1.2'
-const [FIRST, SECOND, IPV6] = ['10.0.1.11', '10.0.1.12', 'fd00::11']
+const FIRST = '10.0.1.11'
+const SECOND = '10.0.1.12'
+const IPV6 = 'fd00::11'
 const CLIENT = '192.0.2.1'
 
 /** The client's port identifies each flow. */

@@ -3,7 +3,8 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { changedPorts, type UdpPorts } from '../../../src/overlay/plan/udp-ports.ts'
 
-const [A, B] = ['10.0.0.5', '10.0.0.6']
+const A = '10.0.0.5'
+const B = '10.0.0.6'
 const CLOSED: UdpPorts = new Map()
 
 const leadsTo = (targets: readonly string[], targetPort = 514): UdpPorts =>
