@@ -14,7 +14,7 @@ import { formatOptions, grantsOf, isStackAccount, listMisfits } from '../../../s
 import { containerName } from '../../../shared/service-spec/templates.ts'
 import type { Clock } from '../../../shared/base/clock.ts'
 import { readDate } from '../../../shared/base/dates.ts'
-import { alreadyExists, notFound, resourceExhausted } from '../../../shared/base/errors.ts'
+import { alreadyExists, invalidArgument, notFound, resourceExhausted } from '../../../shared/base/errors.ts'
 import { formatError, type Faults } from '../../../shared/base/faults.ts'
 import { newClusterObjectId } from '../../../shared/base/ids.ts'
 import type { Random } from '../../../shared/base/random.ts'
@@ -96,6 +96,9 @@ export function createStatusHandlers(components: StatusComponents) {
 
     addAlertTarget: (request: AlertTarget): Promise<AlertTarget> =>
       store.update((view) => {
+        // A stored target without a URL would also break the command that lists the targets.
+        if (!URL.canParse(request.url))
+          throw invalidArgument('bad-alert-target', 'the URL of the alert target is invalid')
         const targets = listTargets(view)
         const name = chooseName(targets, request)
         const target = { ...request, name, id: newClusterObjectId(random), createdAtMs: readDate(clock).earliestMs }

@@ -257,7 +257,11 @@ test('a restored cluster sends alerts, but calls no heartbeat until it has taken
   const raft = { status: () => assert.fail('the targets do not depend on Raft') }
   const faults = new Faults({ clock, logger: silentLogger })
   const alerts = createStatusHandlers({ store, clock, faults, raft, random: systemRandom })
-  for (const format of ['heartbeat', 'slack']) await alerts.addAlertTarget(AlertTarget.fromPartial({ format }))
+  for (const format of ['heartbeat', 'slack'])
+    await alerts.addAlertTarget(AlertTarget.fromPartial({ format, url: 'https://example.org' }))
+  await assert.rejects(alerts.addAlertTarget(AlertTarget.fromPartial({ format: 'slack' })), {
+    code: 'bad-alert-target',
+  })
   const active = async (): Promise<string[]> => (await alerts.peekAlertSettings()).targets.map(({ format }) => format)
   await store.update((view) => {
     const cluster = view.cluster()!
