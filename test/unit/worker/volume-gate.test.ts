@@ -171,3 +171,10 @@ test('the copy of an operation that has ended is discarded only when nothing wri
   await node.settle()
   assert.equal(node.staged.size, 0)
 })
+
+test('a task whose data is still arriving is prepared without a container, which would create an empty volume', async (t) => {
+  const node = createNode(t)
+  await node.assign({ nodeId: 'b', operation: { id: 'move', nodeId: 'a', done: true } })
+  await node.executor.controller(withVolume).prepare(signal)
+  assert.deepEqual(node.calls, [])
+})

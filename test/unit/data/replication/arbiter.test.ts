@@ -4,7 +4,7 @@ import { test } from 'node:test'
 import type { Replication } from '../../../../proto/gen/objects.ts'
 import { ReplicaReport, OwnerReport } from '../../../../proto/gen/replication.ts'
 import type { RequestedLeases } from '../../../../src/shared/replication/arbiter.ts'
-import { nameNode } from '../../../../src/shared/replication/group.ts'
+import { nameNode, type Group } from '../../../../src/shared/replication/group.ts'
 import {
   Arbiter,
   listReceivers,
@@ -12,6 +12,7 @@ import {
   type NodeSummary,
   type Review,
 } from '../../../../src/shared/replication/index.ts'
+import { findSuccessor } from '../../../../src/shared/replication/takeover.ts'
 
 /** A volume on node a, in a cluster with the nodes a to d. */
 class Scene {
@@ -47,7 +48,7 @@ class Scene {
     return this.#arbiter.readLagsMs('v', this.record!, this.nowMs)
   }
 
-  review(): Review {
+  toGroup(): Group {
     const { nodes, obstacle, record } = this
     const volumes = [{ id: 'v', epoch: 0, sizeBytes: 0, record }]
     const rest = {
@@ -59,9 +60,12 @@ class Scene {
       hasFailed: (id: string) => id === this.failedId,
       operation: undefined,
     }
-    const group = { volumes, ownerId: 'a', options: parseOptions(this.#options), nodes, obstacle, ...rest }
-    const review = this.#arbiter.review(group, this.nowMs)
-    this.record = review.records.get('v') ?? record
+    return { volumes, ownerId: 'a', options: parseOptions(this.#options), nodes, obstacle, ...rest }
+  }
+
+  review(): Review {
+    const review = this.#arbiter.review(this.toGroup(), this.nowMs)
+    this.record = review.records.get('v') ?? this.record
     return review
   }
 
@@ -384,4 +388,26 @@ test('messages name nodes that share a hostname by their ids', () => {
     ['a', 'b', 'c', 'gone'].map((id) => nameNode(group as never, id)),
     ['a', 'b', 'web', 'gone'],
   )
+})
+
+test('volumes of one task take over only from one moment, unless a user forces it', () => {
+  const findSnapshots = (lists: readonly (readonly string[])[], forcedNodeId = '') => {
+    const record = { ...protect().record!, forcedNodeId }
+    const observations = lists.map((snapshots) => {
+      const copies = new Map([['b', ReplicaReport.create({ snapshots })]])
+      return { id: 'v', record, owner: undefined, silentForMs: 30_000, leasedForMs: 0, copies }
+    })
+    return findSuccessor(protect().toGroup(), observations)?.snapshots
+  }
+  const [first, second] = ['0-1-aaaaaaaa', '0-2-bbbbbbbb']
+  assert.deepEqual(findSnapshots([[first, second], [first]]), [first, first])
+  assert.equal(findSnapshots([[second], [first]]), undefined)
+  assert.deepEqual(findSnapshots([[second], [first]], 'b'), [second, first])
+})
+
+test('a replica that has stopped reporting does not take over', () => {
+  const scene = protect()
+  scene.loseOwner({ b: {} }, 0)
+  assert.equal(scene.loseOwner({}), undefined)
+  assert.equal(scene.record?.revoked, false)
 })

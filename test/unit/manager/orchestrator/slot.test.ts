@@ -60,6 +60,8 @@ interface Case {
   readonly standings?: Readonly<Record<string, VolumeStanding>>
   /** Ids of tasks with an outdated spec. */
   readonly dirty?: readonly string[]
+  /** Facts that few cases need. */
+  readonly more?: Partial<SlotInput>
   readonly steps: readonly string[]
   readonly occupied?: boolean
   readonly outdated?: boolean
@@ -432,6 +434,35 @@ const cases: readonly Case[] = [
     wakeInMs: 60_000,
   },
   {
+    name: 'halted old code does not resume during the copy of its data, although its update is paused',
+    tasks: [
+      task('a', READY, { desiredState: READY, stop: {} }),
+      task('b', READY, { nodeId: 'n2', desiredState: READY, ...newer }),
+    ],
+    nodes: [node('n1'), node('n2')],
+    standings: { a: 'moving', b: 'anchored' },
+    dirty: ['a'],
+    more: { isUpdatePaused: true, isOldCode: ({ id }) => id === 'a' },
+    steps: [],
+    wakeInMs: 299_000,
+  },
+  {
+    name: 'the run of a job holds its replacement back, although its unhealthy node may never confirm the exit',
+    tasks: [task('a', RUNNING, { desiredState: SHUTDOWN, terminatingSinceMs: NOW_MS }), placedReplacement('n2')],
+    nodes: [HUNG, node('n2')],
+    more: { job: true },
+    steps: [],
+    wakeInMs: 60_000,
+  },
+  {
+    name: 'a replacement that has got other volumes stays, although the node of the old task has returned',
+    tasks: [task('a', RUNNING), placedReplacement('n2')],
+    nodes: [node('n1'), node('n2')],
+    standings: { a: 'anchored', b: 'anchored' },
+    steps: [],
+    wakeInMs: 299_000,
+  },
+  {
     name: 'a failed task is replaced after the delay',
     tasks: [task('a', FAILED)],
     steps: ['a → SHUTDOWN', 'new READY in 5000'],
@@ -759,6 +790,7 @@ for (const {
   dirty = [],
   neighbours = [],
   standings = {},
+  more,
   steps,
   occupied = true,
   outdated,
@@ -787,6 +819,7 @@ for (const {
       fitsElsewhere: (candidate, without) =>
         nodes.some((each) => !findBlockingCondition(each) && !input.refusal(candidate, each, without)),
       make: (desiredState, startAfterMs) => task('new', NEW, { desiredState, startAfterMs }),
+      ...more,
     }
     const decision = decideSlot(input)
     assert.deepEqual(decision.steps.map(told), steps)

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ControlService } from '../../../../proto/gen/control.ts'
-import { VolumeOperation, type Volume } from '../../../../proto/gen/objects.ts'
+import { TaskState, VolumeOperation, type Volume } from '../../../../proto/gen/objects.ts'
 import { StackActionRequest } from '../../../../proto/gen/stops.ts'
 import { withContainer } from '../../../../src/manager/stacks/releases/model/specs.ts'
 import { maybeRevive } from '../../../../src/manager/task-rules/revival.ts'
@@ -38,6 +38,22 @@ test('a replica that has ended is revived only on the node that has its current 
     { removing: true },
   ]
   for (const change of changes) assert.equal(isRevivedWith(change), false, JSON.stringify(change))
+})
+
+test('a replica that has ended is not revived once its slot has had another task', async () => {
+  const scene = await deploy({ lacksPolicy: true, keys: { neverRestarts: true }, port: 80 })
+  const { worker, taskId } = scene.running('shop_web')[0]!
+  worker.containers.exit(taskId, { exitCode: 1, error: '' })
+  await scene.run(3_000)
+
+  for (const desiredState of [TaskState.RUNNING, TaskState.SHUTDOWN]) {
+    const isRevived = scene.cluster.leader()!.manager!.store.draft((view) => {
+      const ended = view.get('task', taskId)!
+      view.create('task', { ...ended, id: 'next', annotations: undefined, isRevivable: undefined, desiredState })
+      return maybeRevive(view, ended)
+    })
+    assert.equal(isRevived, false)
+  }
 })
 
 test('after a reboot, a container starts only when a manager has confirmed its task', async () => {

@@ -23,6 +23,7 @@ import {
   orderPoint,
   writePointResult,
 } from '../../../../src/manager/volumes/points.ts'
+import { listCompanions } from '../../../../src/manager/volumes/writers.ts'
 import { hasCode } from '../../../../src/shared/base/errors.ts'
 import { node, service, storeWith, volume, type World } from './world.ts'
 
@@ -193,3 +194,13 @@ for (const [what, order, operation, expected] of [
     const carried = carryOrder(ordered(order, { operation }))
     assert.deepEqual([carried?.nodeId, carried?.result?.state], expected)
   })
+
+test("a restore takes along the other volumes of the volume's slot, but not those of other slots", async () => {
+  const db = service('db', { sources: ['data-{{.Task.Slot}}', 'log-{{.Task.Slot}}'], replicas: 2 })
+  const volumes = [1, 2].flatMap((slot) => ['data', 'log'].map((name) => volume(`${name}-${slot}@a`, { db: [slot] })))
+  const store = await storeWith({ services: [db], volumes })
+  assert.deepEqual(
+    store.view((view) => listCompanions(view, volumes[0]!).map(({ name }) => name)),
+    ['log-1'],
+  )
+})

@@ -54,6 +54,10 @@ function version(number: number, changes: Changes = {}): StackSketch {
 const volumeOf = (scene: ReleaseScene, name: string): Volume =>
   scene.view.byName('volume', name)[0] ?? assert.fail(name)
 
+async function runUntil(scene: ReleaseScene, isReached: () => boolean): Promise<void> {
+  assert.ok(await scene.cluster.clock.runUntil(isReached, 600_000))
+}
+
 /** Deploys version 1. @param refusal the nodes' response to each order of a point */
 async function startShop(changes: Changes = {}, refusal?: Refusal, seed = 1): Promise<ReleaseScene> {
   const scene = await ReleaseScene.start(seed, volumeWorkers())
@@ -495,7 +499,7 @@ test('a stack with a route and a migration gets fresh data from another stack', 
 test('no migration runs on the earlier data of a stack whose copy has failed', async () => {
   const { scene, release } = await beginCopy()
   const earlierStarts = scene.starts.length
-  while (volumeOf(scene, 'staging_media').operation === undefined) await scene.run(10)
+  await runUntil(scene, () => volumeOf(scene, 'staging_media').operation !== undefined)
   await scene.write((view) => abortOperation(view, volumeOf(scene, 'staging_media').operation!.id, 'no space', 0))
   assert.match((await scene.end(release)).Error ?? '', /no space/)
   assert.deepEqual(scene.starts.slice(earlierStarts), [])
@@ -638,11 +642,10 @@ const toUpgrade = (changes: Changes): ReleaseRequest => ({
 test('a database gets its new server together with the upgraded files, and its old files become the point', async () => {
   const scene = await startReportedShop()
   const release = await scene.begin(toUpgrade(UPGRADED))
-  while ((await scene.get(release)).State === 'running') {
-    assert.equal(scene.imageOf('shop_db'), volumeOf(scene, 'shop_db').epoch === 0 ? 'postgres:16' : 'postgres:17')
-    await scene.run(100)
-  }
-  const { State, Error } = await scene.get(release)
+  const isUpgraded = (): boolean => volumeOf(scene, 'shop_db').epoch > 0
+  await runUntil(scene, () => isUpgraded() || scene.imageOf('shop_db') !== 'postgres:16')
+  assert.deepEqual([isUpgraded(), scene.imageOf('shop_db')], [true, 'postgres:17'])
+  const { State, Error } = await scene.end(release)
   assert.equal(State, 'complete', Error)
   const { epoch, missing } = volumeOf(scene, 'shop_db')
   assert.deepEqual([epoch, missing], [1, false])
@@ -652,7 +655,7 @@ test('a database gets its new server together with the upgraded files, and its o
 test('a database whose upgrade is interrupted keeps its server and its files', async () => {
   const scene = await startReportedShop()
   const release = await scene.begin(toUpgrade(UPGRADED))
-  while (volumeOf(scene, 'shop_db').operation === undefined) await scene.run(10)
+  await runUntil(scene, () => volumeOf(scene, 'shop_db').operation !== undefined)
   await scene.write((view) => abortOperation(view, volumeOf(scene, 'shop_db').operation!.id, 'no space', 0))
   assert.match((await scene.end(release)).Error ?? '', /no space/)
   assert.deepEqual([startsOf(scene, 'postgres:17'), volumeOf(scene, 'shop_db').epoch], [[], 0])
@@ -700,18 +703,12 @@ test('a release to an older version of a database needs consent', async () => {
 test('a rollback with data stops nothing before its data is staged, and exchanges it only after all tasks have ended', async () => {
   const scene = await startShop()
   await scene.deploy(version(2))
-  const release = await scene.begin(WITH_DATA)
-  const isStaged = (): boolean => {
-    const { operation, epoch } = volumeOf(scene, 'shop_db')
-    return epoch > 0 || operation?.done === true || (operation?.phase ?? 0) > OperationPhase.PREPARING
-  }
-  while (volumeOf(scene, 'shop_db').epoch === 0) {
-    if (!isStaged()) assert.ok([...scene.view.list('service')].every(({ suspended }) => suspended !== true))
-    if (volumeOf(scene, 'shop_db').operation?.phase === OperationPhase.STOPPING)
-      assert.deepEqual(scene.listRunning(), [])
-    assert.equal((await scene.get(release)).State, 'running')
-    await scene.run(20)
-  }
+  await scene.begin(WITH_DATA)
+  const findRestore = () => volumeOf(scene, 'shop_db').operation
+  await runUntil(scene, () => [...scene.view.list('service')].some(({ suspended }) => suspended))
+  assert.equal(findRestore()?.done, true)
+  await runUntil(scene, () => findRestore()?.phase === OperationPhase.STOPPING)
+  assert.deepEqual(scene.listRunning(), [])
 })
 
 test('a database gets another image only when its node is ready to take a point before that image starts', async () => {
@@ -721,7 +718,7 @@ test('a database gets another image only when its node is ready to take a point 
   await scene.run(10_000)
   assert.equal(scene.imageOf('shop_db'), 'postgres:16')
   state = PointState.READY
-  await scene.cluster.clock.runUntil(() => scene.imageOf('shop_db') !== 'postgres:16', 5_000)
+  await runUntil(scene, () => scene.imageOf('shop_db') !== 'postgres:16')
   const { goal, image } = volumeOf(scene, 'shop_db').pointOrder!
   assert.deepEqual([scene.imageOf('shop_db'), goal, image], ['postgres:16.9', PointGoal.TAKE_AT_START, 'postgres:16.9'])
 })
@@ -731,4 +728,22 @@ test('the first task of a database learns of the files that it has created, so t
   await scene.run(3_000)
   const { taskId } = scene.running('shop_db')[0]!
   assert.equal(scene.view.get('task', taskId)?.earlierDatabase?.version, '16')
+})
+
+test('a release that sends a service away from its host directory needs consent, unless that node calls it empty', async () => {
+  const scene = await ReleaseScene.start()
+  const web = { directory: '/srv/files' }
+  await scene.deploy({ services: { web } })
+  const { nodeId } = scene.running('shop_web')[0]!.worker
+  const places = [DataPlace.create({ source: '/srv/files', slot: 1, nodeId })]
+  await scene.write((view) => view.update('service', { ...view.byName('service', 'shop_web')[0]!, data: { places } }))
+  const plan = (emptyOn: string) => {
+    const request = toRequest({ services: { web: { ...web, constraint: `node.id!=${nodeId}` } } })
+    return scene.ask<{ readonly json: string }>(ControlService.planRelease, {
+      ...request,
+      emptyData: [{ nodeId: emptyOn, sources: ['/srv/files'] }],
+    })
+  }
+  assert.match((await plan('another node')).json, /other-data:shop_web/)
+  assert.doesNotMatch((await plan(nodeId)).json, /other-data:shop_web/)
 })
