@@ -88,7 +88,7 @@ for (const [obstacle, arrange] of Object.entries(OBSTACLES))
       assert.deepEqual(node.calls, [])
       await node.assign({})
       await done
-      assert.equal(node.calls.at(-1), step === 'start' ? 'start' : 'create')
+      assert.deepEqual(node.calls, step === 'start' ? ['create', 'start'] : ['create'])
     })
 
 test('a task that has got a volume since its first start waits for that volume at its restart', async (t) => {

@@ -247,8 +247,9 @@ for (const [which, report] of [
   })
 
 test('a standby does not take over on a node that is down, or that no longer suits its service', () => {
-  const [down, unsuited] = [protect(), protect()]
+  const down = protect()
   down.set('b', { downForMs: 1_000 })
+  const unsuited = protect()
   unsuited.unsuitedId = 'b'
   assert.deepEqual([down.loseOwner({ b: {} }), unsuited.loseOwner({ b: {} })], [undefined, undefined])
 })
@@ -399,7 +400,8 @@ test('volumes of one task take over only from one moment, unless a user forces i
     })
     return findSuccessor(protect().toGroup(), observations)?.snapshots
   }
-  const [first, second] = ['0-1-aaaaaaaa', '0-2-bbbbbbbb']
+  const first = '0-1-aaaaaaaa'
+  const second = '0-2-bbbbbbbb'
   assert.deepEqual(findSnapshots([[first, second], [first]]), [first, first])
   assert.equal(findSnapshots([[second], [first]]), undefined)
   assert.deepEqual(findSnapshots([[second], [first]], 'b'), [second, first])
