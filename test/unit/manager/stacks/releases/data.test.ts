@@ -14,11 +14,13 @@ import {
   PointResult,
   PointState,
   StoredUser,
-  type Volume,
+  Volume,
 } from '../../../../../proto/gen/objects.ts'
 import { ReleaseRequest } from '../../../../../proto/gen/releases.ts'
 import { CreateRunRequest } from '../../../../../proto/gen/runs.ts'
 import { StackActionRequest } from '../../../../../proto/gen/stops.ts'
+import type { Run } from '../../../../../src/manager/stacks/releases/run.ts'
+import { awaitUpgrade } from '../../../../../src/manager/stacks/releases/running/upgrades.ts'
 import { abortOperation } from '../../../../../src/manager/volumes/operations.ts'
 import { writePointResult } from '../../../../../src/manager/volumes/points.ts'
 import { STACK_LABEL } from '../../../../../src/shared/base/stack-labels.ts'
@@ -475,16 +477,21 @@ const withMedia = (name: string): StackSketch => ({
   },
 })
 
-/** Deploys two stacks, and begins a release that gives `staging` the data of `shop`. */
-async function beginCopy() {
+async function startWithMedia(...names: readonly string[]): Promise<ReleaseScene> {
   const scene = await ReleaseScene.start(1, volumeWorkers())
   respondToOrders(scene, undefined)
   await scene.enableHttp()
-  for (const name of ['shop', 'staging']) {
+  for (const name of names) {
     await scene.deploy(withMedia(name))
     const labels = { [STACK_LABEL]: name }
     await scene.write((view) => view.update('volume', { ...volumeOf(scene, `${name}_media`), labels }))
   }
+  return scene
+}
+
+/** Deploys two stacks, and begins a release that gives `staging` the data of `shop`. */
+async function beginCopy() {
+  const scene = await startWithMedia('shop', 'staging')
   const request = await scene.accept({ ...withMedia('staging'), dataFrom: 'shop' }, 'replace-data:staging')
   return { scene, release: await scene.begin(request) }
 }
@@ -494,6 +501,24 @@ test('a stack with a route and a migration gets fresh data from another stack', 
   const { State, Error, Steps } = await scene.end(release)
   assert.equal(State, 'complete', Error)
   assert.deepEqual(Steps.map(({ Name }) => Name).slice(-3, -1), ['staging_migrate', 'staging_web'])
+})
+
+test('a copy does not overwrite a volume that was created after the plan', async (t) => {
+  const scene = await startWithMedia('shop')
+  const { nodeId, driver } = volumeOf(scene, 'shop_media')
+  const labels = { [STACK_LABEL]: 'staging' }
+  const created = Volume.create({ id: 'new', name: 'staging_media', nodeId, driver, labels, dataId: 'its data' })
+  // The simulated nodes get their images immediately, so the volume must appear in the release's first step.
+  const { store } = scene.cluster.leader()!.manager!
+  const attempt = store.attempt.bind(store)
+  const withNewVolume: typeof attempt = (write, signal) =>
+    attempt((view, ...rest) => {
+      if (view.get('release', 'staging/1') && !view.get('volume', created.id)) view.create('volume', created)
+      write(view, ...rest)
+    }, signal)
+  t.mock.method(store, 'attempt', withNewVolume)
+  const { Error } = await scene.deploy({ ...withMedia('staging'), dataFrom: 'shop' })
+  assert.match(Error ?? '', /staging_media was created since the plan/)
 })
 
 test('no migration runs on the earlier data of a stack whose copy has failed', async () => {
@@ -661,6 +686,36 @@ test('a database whose upgrade is interrupted keeps its server and its files', a
   assert.deepEqual([startsOf(scene, 'postgres:17'), volumeOf(scene, 'shop_db').epoch], [[], 0])
 })
 
+test('a database whose files need no upgrade keeps them', async () => {
+  const scene = await startReportedShop()
+  const release = await scene.begin(toUpgrade(UPGRADED))
+  await runUntil(scene, () => volumeOf(scene, 'shop_db').operation !== undefined)
+  await scene.write((view) => {
+    const { operation, ...volume } = volumeOf(scene, 'shop_db')
+    assert.equal(operation?.kind?.$case, 'upgrade')
+    const kind = { ...operation.kind, value: { ...operation.kind.value, isNeedless: true } }
+    view.update('volume', { ...volume, operation: { ...operation, kind } })
+  })
+  assert.equal((await scene.end(release)).State, 'complete')
+  assert.deepEqual([scene.imageOf('shop_db'), volumeOf(scene, 'shop_db').epoch], ['postgres:17', 0])
+})
+
+test('the end of the checks for an upgrade does not count as the end of the upgrade', async () => {
+  const scene = await startReportedShop()
+  await scene.begin(toUpgrade(UPGRADED))
+  await runUntil(scene, () => volumeOf(scene, 'shop_db').operation !== undefined)
+  const step = scene.view.get('release', 'shop/2')!.steps.find(({ upgradeId }) => upgradeId !== undefined)!
+  const mayWriteAfter = (phase: OperationPhase): boolean =>
+    scene.cluster.leader()!.manager!.store.draft((view) => {
+      const volume = volumeOf(scene, 'shop_db')
+      view.update('volume', { ...volume, operation: { ...volume.operation!, phase, done: true } })
+      const run = { view, entryOf: (_name: string) => ({ upgradedVolumeId: volume.id }) } as Run
+      return awaitUpgrade(run, step) === undefined
+    })
+  const { PREPARING, STOPPING, FINISHING } = OperationPhase
+  assert.deepEqual([PREPARING, STOPPING, FINISHING].map(mayWriteAfter), [false, false, true])
+})
+
 const UPGRADE_OBSTACLES: Readonly<Record<string, readonly [(scene: ReleaseScene) => Promise<unknown>, RegExp]>> = {
   'has several replicas': [
     (scene) =>
@@ -746,4 +801,15 @@ test('a release that sends a service away from its host directory needs consent,
   }
   assert.match((await plan('another node')).json, /other-data:shop_web/)
   assert.doesNotMatch((await plan(nodeId)).json, /other-data:shop_web/)
+})
+
+test('a service that a rollback with data brings back does not start on the newer data', async () => {
+  const scene = await startShop({ report: { image: 'report:1' } })
+  await scene.deploy({ ...version(2), prune: true })
+  assert.equal(scene.service('shop_report'), undefined)
+  const release = await scene.begin(WITH_DATA)
+  await runUntil(scene, () => scene.service('shop_report') !== undefined)
+  assert.deepEqual([scene.service('shop_report')?.suspended, volumeOf(scene, 'shop_db').epoch], [true, 0])
+  assert.equal((await scene.end(release)).State, 'complete')
+  assert.equal(scene.running('shop_report').length, 1)
 })
