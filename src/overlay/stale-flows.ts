@@ -71,7 +71,6 @@ export class StaleFlows {
   /** Adds the flows that a new state ends. Spares the dead addresses that it uses again, also in a running search. */
   add(flows: FlowsToEnd, { before, after, earlier, later }: ClusterChange): void {
     this.#add(flows, after, later)
-    // The host's flows to a moved address are those of UDP ports, which `flows.redirect` ends.
     const lost = new Set([...flows.dead, ...(flows.silent ?? [])])
     for (const endpoint of earlier) {
       if (before === undefined || !lost.has(addressPart(endpoint.address))) continue
@@ -127,7 +126,8 @@ export class StaleFlows {
       this.#components.kernel.run([step]).catch((error: unknown) => failures.push(error))
     // This comes first, so that the caller of `end` has saved the new state before any flow ends.
     const clients = await this.#findClients(this.#upTo(revision))
-    const ofHost = this.#upTo(revision, (address) => this.#hostAddresses.has(address))
+    // The host's flows to a moved address are those of UDP ports, which `flows.redirect` ends.
+    const ofHost = { ...this.#upTo(revision, (address) => this.#hostAddresses.has(address)), moved: [] }
     if (hasAddresses(ofHost)) await run({ do: 'flows.reset', ns: '', flows: ofHost, probeMark: PROBE_MARK })
     for (const ns of clients) await run({ do: 'flows.reset', ns, flows: this.#upTo(revision), tolerate: GONE })
     if (failures.length > 0) throw failures[0]

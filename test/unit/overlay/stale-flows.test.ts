@@ -65,6 +65,15 @@ test('the host is searched only for those addresses of a task that it can reach'
   assert.deepEqual(node.sought, ['10.255.0.5'])
 })
 
+test('the host is searched once for a task that ends during the search after its withdrawal', async () => {
+  const node = createNode()
+  const place = { networkId: 'ingress', nodeId: 'other' }
+  node.lose({ moved: [ADDRESS] }, place)
+  node.flows.end(node.flows.revision)
+  node.lose({ dead: [ADDRESS] }, place)
+  assert.equal(await node.countSearches(), 1)
+})
+
 test('a failed search of the host is repeated with the next change, and a successful one is not', async () => {
   const node = createNode(1)
   node.lose({ dead: [ADDRESS] }, { networkId: 'ingress', nodeId: 'other' })
