@@ -86,8 +86,6 @@ export function MajorityWarning() {
 }
 
 function PauseWarning({ pauses }: { readonly pauses: NodeForecast['Pauses'] }) {
-  if (pauses === undefined)
-    return <Notice tone="warning">Services may pause. To see which ones, upgrade the managers.</Notice>
   if (pauses.length === 0) return null
   return (
     <Notice tone="warning">
@@ -113,7 +111,7 @@ export function ForecastView({ forecast, event }: { readonly forecast: NodeForec
         <p>
           <strong>{summarize(forecast, event)}</strong>
         </p>
-        {forecast.Pauses?.length === 0 && <p>No service would pause.</p>}
+        {forecast.Pauses.length === 0 && <p>No service would pause.</p>}
         {has('moves') && <p>A task keeps running while its volume is copied, and pauses for the last changes.</p>}
         {has('fails-over') && <p>A failover can lose the newest changes of a volume.</p>}
       </Notice>
