@@ -73,6 +73,7 @@ export const SPECIAL_ERROR_POINTS = {
   'recording addresses': at('allocator/follow.ts', '#setService', 'service.id', 'allocator loop'),
   'reading subnets': at('allocator/networks.ts', 'prefixesOf', 'network.id', 'allocator loop', 'network'),
   'an index': at('store/indexes.ts', 'serviceReferences', 'service.spec?.annotations?.name', 'indexes of the store'),
+  'an index of tasks': at('facts/published-ports.ts', 'listBoundPortKeys', 'task.serviceId', 'indexes of the store'),
   'all routes': at('http-routes/http-services.ts', 'httpListeners', "'all'", 'assignments of routes'),
   "the nodes' addresses": at(
     'dispatcher/assignments/address-channel.ts',

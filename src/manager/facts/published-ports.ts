@@ -89,7 +89,11 @@ export function listBoundPorts({ endpoint, status, desiredState, isRevivable }: 
   return endpoint.ports.filter(({ mode, publishedPort }) => mode === PublishMode.HOST && publishedPort !== 0)
 }
 
-const TASKS_BY_PORT = defineIndex('task', (task) => listBoundPorts(task).map(toPortKey))
+function listBoundPortKeys(task: Task): readonly string[] {
+  return listBoundPorts(task).map(toPortKey)
+}
+
+const TASKS_BY_PORT = defineIndex('task', listBoundPortKeys)
 
 /** Returns a task of another service that binds the port, and cannot share it with the service `serviceId`. */
 export function findRivalTask(view: ReadView, serviceId: string, port: PortConfig): Task | undefined {

@@ -1,5 +1,6 @@
 /** Defines secondary indexes, and checks that they can handle an object before it is stored. */
 import type { Service, Task } from '../../../proto/gen/objects.ts'
+import { unlessMalformed } from '../../shared/base/errors.ts'
 import type { ObjectKind, ObjectKinds, ReadView, StoreIndex } from './contract.ts'
 import { KINDS, KIND_ORDER, type Kind, type StoredObject } from './kinds.ts'
 import { taskNetworks } from './task-indexes.ts'
@@ -37,12 +38,23 @@ export function defineSelection<K extends ObjectKind>(
  * Computes the object's keys in all indexes. Once the object was committed, an index that throws for it would fail each
  * lookup on each manager.
  *
+ * An index that throws for the stored version too is skipped. Its lookups fail already, and a task must change its
+ * state before it can be removed.
+ *
  * @throws the error of an index
  */
-export function tryIndexes(kind: ObjectKind, object: StoredObject): void {
-  for (const keysOf of DEFINED.get(kind) ?? []) keysOf(object)
+export function tryIndexes(kind: ObjectKind, object: StoredObject, stored: StoredObject | undefined): void {
+  for (const keysOf of DEFINED.get(kind) ?? []) {
+    try {
+      keysOf(object)
+    } catch (error) {
+      if (stored === undefined || canIndex(keysOf, stored)) throw error
+    }
+  }
   if (kind === 'task') taskNetworks(object as Task)
 }
+
+const canIndex = (keysOf: KeysOf, object: StoredObject): boolean => unlessMalformed(() => keysOf(object)) !== undefined
 
 /** Returns the keys of all objects that the current spec uses: `network/<id>`, `secret/<id>`, `config/<id>`. */
 function serviceReferences(service: Service): readonly string[] {

@@ -308,9 +308,9 @@ class Batch {
   }
 
   /** @throws internal `index-failed` */
-  #requireIndexable({ kind, id, object }: Pending): void {
+  #requireIndexable({ kind, id, object, base }: Pending): void {
     try {
-      if (object !== undefined) tryIndexes(kind, object)
+      if (object !== undefined) tryIndexes(kind, object, base)
     } catch (cause) {
       this.#faults.note({ part: 'indexes of the store', object: toFaultObject(kind, id) }, cause)
       const message = `cannot store the ${KINDS[kind].noun}, because of a bug in Essaim: see "essaim status"`

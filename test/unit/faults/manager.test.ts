@@ -77,6 +77,7 @@ const STOPPING_POINTS = [
   'looking for an earlier database',
   'applying a task on its node',
   'recording addresses',
+  'an index of tasks',
 ] as const
 
 for (const [name, { of }] of [
@@ -103,9 +104,9 @@ for (const [name, { of }] of [
     await scene.ask(ControlService.removeVolume, { reference: 'victim_data', force: false })
     await scene.run(RECOVERY_MS)
     assert.deepEqual(scene.view.byName('volume', 'victim_data'), [])
-    // A listener also fails for the removal itself. That is listed for some minutes, without an object.
+    // A listener also fails for the removal itself. That is listed for some minutes, as is a refused write.
     assert.deepEqual(
-      (await scene.listBugs()).filter((text) => !text.startsWith('A bug in Essaim affects the listener')),
+      (await scene.listBugs()).filter((text) => !/^A bug in Essaim affects the (listener|indexes)/.test(text)),
       [],
     )
 
