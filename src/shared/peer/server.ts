@@ -95,7 +95,8 @@ export class PeerServer {
     const silence = clock.after(REQUEST_TIMEOUT_MS, () => socket.destroy())
     try {
       const { call, stream, request } = await readFrame(socket, MAX_REQUEST_BYTES).finally(() => silence.clear())
-      const name = String(call ?? stream)
+      const name = call ?? stream
+      if (typeof name !== 'string') throw unknownCall('without a name')
       if (findCall(name) === undefined) throw unknownCall(name)
       const context = { caller: await this.admit(socket, name), signal: closed.signal }
       const onCall = this.#calls.get(name)

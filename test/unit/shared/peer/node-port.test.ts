@@ -103,17 +103,18 @@ function fetch(socket: TLSSocket, row: string, nodeId: string): Promise<Outcome>
   })
 }
 
-async function outcomeOf(row: string, nodeId: string, credentials: NodeCredentials): Promise<Outcome> {
-  const isCall = Object.hasOwn(NODE_CALLS, row)
-  const to = {
-    host: '127.0.0.1',
-    port: Number(target.address.split(':')[1]),
-    ALPNProtocols: [isCall ? CALL_PROTOCOL : HTTP_PROTOCOL],
-  }
+async function connectWith(credentials: NodeCredentials, protocol: string): Promise<TLSSocket> {
+  const to = { host: '127.0.0.1', port: Number(target.address.split(':')[1]), ALPNProtocols: [protocol] }
   // The client trusts the server, so that it is the server that refuses.
   const trusting = { ...credentials, ca: cluster.identity('target').credentials.ca }
   const socket = connectTls(to, trusting, { clusterId: 'cluster' }).on('error', () => undefined)
   await once(socket, 'secureConnect')
+  return socket
+}
+
+async function outcomeOf(row: string, nodeId: string, credentials: NodeCredentials): Promise<Outcome> {
+  const isCall = Object.hasOwn(NODE_CALLS, row)
+  const socket = await connectWith(credentials, isCall ? CALL_PROTOCOL : HTTP_PROTOCOL)
   return (isCall ? call(socket, row) : fetch(socket, row, nodeId)).finally(() => socket.destroy())
 }
 
@@ -141,6 +142,12 @@ for (const { who, nodeId, credentials, as, otherwise } of CALLERS) {
     }
   })
 }
+
+test('a removed node cannot cause a fault with a call whose name is not a text', async (t) => {
+  const socket = await connectWith(cluster.identity('removed').credentials, CALL_PROTOCOL)
+  t.after(() => socket.destroy())
+  await assert.rejects(exchange(socket, { call: { toString: 1 } }, t.signal), { code: 'call-unknown' })
+})
 
 test('the only HTTP route of the node port for workers is the one for image blobs', () => {
   const open = Object.entries(NODE_ROUTES).filter(([, { callers }]) => callers.includes('worker'))
