@@ -61,6 +61,8 @@ test('by default, containers are removed after success and kept after failure', 
 for (const [query, message] of [
   ['buildargs=x', /invalid value for parameter "buildargs"/],
   ['buildargs=["a"]', /an object of strings is expected/],
+  ['ulimits={"nofile":1}', /ulimits must be a list/],
+  ['ulimits=[null]', /ulimits\[0\] must be an object/],
   ['memory=1g', /invalid value "1g" for parameter "memory": an integer is expected/],
   ['isolation=hyperv', /invalid isolation: hyperv/],
 ] as const)
