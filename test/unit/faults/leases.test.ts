@@ -5,8 +5,9 @@ import { Node, NodeState, Replication } from '../../../proto/gen/objects.ts'
 import { RenewRequest } from '../../../proto/gen/replication.ts'
 import type { RaftStatus } from '../../../src/manager/raft/contract.ts'
 import { expectFaults } from '../../kit/expected-faults.ts'
-import { inject } from './scene.ts'
+import { inject, RECOVERY_MS } from './scene.ts'
 
+const { removeVolume } = await import('../../../src/manager/control/volumes.ts')
 const { ReplicationLoop } = await import('../../../src/manager/replication/index.ts')
 const { systemRandom: random } = await import('../../../src/shared/base/ids.ts')
 const { silentLogger: logger } = await import('../../../src/shared/base/logger.ts')
@@ -36,7 +37,12 @@ async function lead(t: TestContext) {
   }
   // The first renewal stores the terms of the leases.
   await renew()
-  return { renew, listFaults: () => store.faults.list().map(({ part, object }) => `${part} ${object?.id ?? ''}`) }
+  const listFaults = () => store.faults.list().map(({ part, object }) => `${part} ${object?.id ?? ''}`)
+  const remove = (id: string) =>
+    store.update((view) => removeVolume(view, view.get('volume', id) ?? assert.fail(), false))
+  const listDropped = async (nodeId: string) =>
+    (await loop.renew(nodeId, RenewRequest.fromPartial({ held: IDS }), t.signal)).dropped
+  return { renew, listFaults, remove, listDropped, clock }
 }
 
 test('a volume whose review fails keeps its lease, and so do the others', async (t) => {
@@ -61,3 +67,17 @@ test('a volume whose renewal fails gets no lease and is not dropped, while the o
   }
   assert.deepEqual(await renew(), IDS)
 })
+
+for (const name of ['reviewing a volume', 'renewing a lease'] as const) {
+  test(`during an error in ${name}, the volume can be removed, and its nodes drop only that one`, async (t) => {
+    using _ = expectFaults()
+    const { renew, listFaults, remove, listDropped, clock } = await lead(t)
+    using _error = inject(name, 'broken')
+    await renew()
+    assert.equal(listFaults().length, 1)
+    await remove('broken')
+    await clock.advance(RECOVERY_MS)
+    assert.deepEqual([await listDropped('a'), await listDropped('b')], [['broken'], ['broken']])
+    assert.deepEqual(listFaults(), [])
+  })
+}
