@@ -5,7 +5,7 @@ export interface Area {
   readonly sources: readonly string[]
   /** Patterns below test, without `.test.ts`. */
   readonly tests: readonly string[]
-  /** Each mutant removes a guard. These are few enough to try them all. Default: Stryker's mutants. */
+  /** Each mutant removes a guard. See guards.ts. Default: Stryker's mutants. */
   readonly removesGuards?: true
 }
 
