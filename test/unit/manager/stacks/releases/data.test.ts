@@ -19,7 +19,7 @@ import {
 import { ReleaseRequest } from '../../../../../proto/gen/releases.ts'
 import { CreateRunRequest } from '../../../../../proto/gen/runs.ts'
 import { StackActionRequest } from '../../../../../proto/gen/stops.ts'
-import type { Run } from '../../../../../src/manager/stacks/releases/run.ts'
+import { Run, RunMemory, type RunContext } from '../../../../../src/manager/stacks/releases/run.ts'
 import { awaitUpgrade } from '../../../../../src/manager/stacks/releases/running/upgrades.ts'
 import { abortOperation } from '../../../../../src/manager/volumes/operations.ts'
 import { writePointResult } from '../../../../../src/manager/volumes/points.ts'
@@ -709,7 +709,8 @@ test('the end of the checks for an upgrade does not count as the end of the upgr
     scene.cluster.leader()!.manager!.store.draft((view) => {
       const volume = volumeOf(scene, 'shop_db')
       view.update('volume', { ...volume, operation: { ...volume.operation!, phase, done: true } })
-      const run = { view, entryOf: (_name: string) => ({ upgradedVolumeId: volume.id }) } as Run
+      const context = { view, memoryOf: (_release) => new RunMemory() } as RunContext
+      const run = new Run(context, view.get('release', 'shop/2')!)
       return awaitUpgrade(run, step) === undefined
     })
   const { PREPARING, STOPPING, FINISHING } = OperationPhase
