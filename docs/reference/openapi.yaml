@@ -7353,6 +7353,11 @@ components:
           type: array
           items:
             $ref: "#/components/schemas/ReleaseSource"
+        Uploads:
+          description: The digests of that deployment's build contexts and mounted files.
+          type: array
+          items:
+            type: string
       required:
         - Specs
         - EarlierSpecs

@@ -30,17 +30,18 @@ export class FileWarnings {
 
   async list(): Promise<readonly string[]> {
     const effects: ReleaseEffect[] = []
-    const ignored = this.#upload.isKnown === true ? [] : await this.#listIgnored()
+    const ignored = await this.#listIgnored()
     if (ignored.length > 0) {
       const directory = relative('.', toLocalPath(this.#upload.path))
       const ignoreFile = directory === '' ? '.dockerignore' : `${directory}/.dockerignore`
       effects.push({ kind: 'env-files-in-build', files: ignored, ignoreFile })
     }
     if (this.#pointers.length > 0) effects.push({ kind: 'lfs-pointers', files: this.#pointers })
-    return assessEffects(effects).warnings
+    const { warning } = this.#upload
+    return [...(warning === undefined ? [] : [warning]), ...assessEffects(effects).warnings]
   }
 
-  /** Leaves out the files that the Dockerfile names, and those that the Compose file's warnings already have. */
+  /** Leaves out the files that the Dockerfile names, and those that `Upload.warning` already has. */
   async #listIgnored(): Promise<readonly string[]> {
     const { path, paths = [], isCopiedWhole } = this.#upload
     // The directory of a seed may be missing.

@@ -48,16 +48,23 @@ export class ProjectFiles {
     return describeCopyOwners(request, this.#copies)
   }
 
-  /** Adds the uploads of a project. Returns their digests by id, and warnings about their files. @throws as `add` */
+  /**
+   * Adds the uploads of a project. Returns their digests by id, and warnings about their files.
+   *
+   * @param deployed see `StackSpecs.Uploads`. An upload with one of these digests has had its warnings
+   * @throws as `add`
+   */
   async addAll(
     uploads: readonly Upload[],
+    deployed: readonly string[] = [],
   ): Promise<{ digests: ReadonlyMap<string, string>; warnings: readonly string[] }> {
     const digests = new Map<string, string>()
     const warnings: string[] = []
     for (const upload of uploads) {
       const found = new FileWarnings(upload)
-      digests.set(upload.id, await this.add(upload, found.visit))
-      warnings.push(...(await found.list()))
+      const digest = await this.add(upload, found.visit)
+      digests.set(upload.id, digest)
+      if (!deployed.includes(digest)) warnings.push(...(await found.list()))
     }
     return { digests, warnings: [...new Set(warnings)] }
   }

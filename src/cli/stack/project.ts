@@ -90,7 +90,7 @@ export async function readProject(
   const { request, uploads, checks, untracked, reminders, warnings: fileWarnings } = toScopedRelease(file, input, scope)
   cli.stderr.write(toLines(fileWarnings))
   const files = new ProjectFiles()
-  const { digests, warnings } = await files.addAll(uploads)
+  const { digests, warnings } = await files.addAll(uploads, specs.Uploads)
   cli.stderr.write(toLines(warnings))
   const listed = files.withListings(request, { ...known, workingDir: file.directory.workingDir, uploads, digests })
   const filled = files.withSeedFiles(withContexts(listed, (id) => digests.get(id) ?? ''))

@@ -44,8 +44,8 @@ export interface Upload {
   readonly paths?: readonly string[]
   /** The Dockerfile has `COPY . .` or the like. */
   readonly isCopiedWhole?: boolean
-  /** The previous deployment had this build context too, and has warned of its private files. */
-  readonly isKnown?: boolean
+  /** Names the private files that the build copies. It is shown unless `StackSpecs.Uploads` has this upload's digest. */
+  readonly warning?: string
 }
 
 /** The cluster chooses the platform later, and a Dockerfile may choose its stages by it. */
@@ -71,9 +71,7 @@ export function toBuild(
 ): { readonly build: ReleaseBuild; readonly uploads: readonly Upload[] } {
   const graph = new BuildGraph(conversion, service)
   const build = graph.convert(builder, [])
-  const isKnown = !conversion.isNew(`services.${builder}.build.context`, true)
-  const uploads = graph.uploads.map((upload) => (isKnown ? { ...upload, isKnown } : upload))
-  return { build: { ...build, ...(graph.bases.length > 0 && { Bases: graph.bases }) }, uploads }
+  return { build: { ...build, ...(graph.bases.length > 0 && { Bases: graph.bases }) }, uploads: graph.uploads }
 }
 
 class BuildGraph {

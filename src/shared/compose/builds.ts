@@ -2,11 +2,13 @@
 import { IgnoreRules } from '../api-types/dockerignore.ts'
 import type { ReleaseBuild, ReleaseService } from '../api-types/releases.ts'
 import { resolvePath } from '../base/clean-path.ts'
+import { describeEffect } from '../risks/index.ts'
 import { checkStoredBuilder, contextOf, listBuilders, toBuild, type Upload } from './build-contexts.ts'
 import type { Conversion } from './conversion.ts'
 import { isRemote } from './files.ts'
 import { hostPath } from './mounts.ts'
 import { IMAGE_LABEL } from './names.ts'
+import { locate } from './places.ts'
 import type { ComposeService } from './schema.ts'
 
 export interface ServiceImage {
@@ -63,26 +65,25 @@ const toImageName = (service: string): string =>
 /** They hold passwords, or the whole history of the project. */
 export const PRIVATE_NAMES = ['.env', '.env.local', '.git']
 
-/** Warns once for each context whose private files a build copies. */
-export function warnOfPrivateFiles(
-  conversion: Conversion,
+/** Adds `Upload.warning` to a context whose private files a build copies. */
+export function withPrivateFileWarning(
+  { file }: Conversion,
+  upload: Upload,
   images: readonly (ServiceImage & { readonly name: string })[],
-): void {
-  const seen = new Set<string>()
-  const uses = images.flatMap(({ name, uploads = [] }) => uploads.map((upload) => ({ name, upload })))
-  for (const { name, upload } of uses) {
-    if (!upload.isCopiedWhole || upload.isKnown === true || seen.has(upload.id)) continue
-    seen.add(upload.id)
-    const directory = conversion.file.directory.inspect?.(upload.path)
-    const rules = new IgnoreRules(upload.ignore)
-    const copied = PRIVATE_NAMES.filter(
-      (each) =>
-        directory?.kind === 'directory' &&
-        directory.names.includes(each) &&
-        !rules.excludes(each) &&
-        !upload.without?.includes(resolvePath(upload.path, each)),
-    )
-    if (copied.length > 0)
-      conversion.report({ kind: 'private-files-in-image', files: copied }, `services.${name}.build`)
-  }
+): Upload {
+  const copier = images.find(({ uploads = [] }) => uploads.some((each) => each.id === upload.id && each.isCopiedWhole))
+  if (copier === undefined) return upload
+  const directory = file.directory.inspect?.(upload.path)
+  const rules = new IgnoreRules(upload.ignore)
+  const files = PRIVATE_NAMES.filter(
+    (each) =>
+      directory?.kind === 'directory' &&
+      directory.names.includes(each) &&
+      !rules.excludes(each) &&
+      !upload.without?.includes(resolvePath(upload.path, each)),
+  )
+  if (files.length === 0) return upload
+  const place = `services.${copier.name}.build`
+  const text = describeEffect({ kind: 'private-files-in-image', files })
+  return { ...upload, warning: `${locate(file, place)}: ${place}: ${text}` }
 }

@@ -18,7 +18,7 @@ import type { UntrackedChoice } from '../api-types/seeds.ts'
 import { DOT_ENV } from '../api-types/stack-variables.ts'
 import type { ServiceSpec } from '../api-types/swarm.ts'
 import { EssaimError, invalidArgument } from '../base/errors.ts'
-import { findImage, toPullPolicy, warnOfPrivateFiles, type ServiceImage } from './builds.ts'
+import { findImage, toPullPolicy, withPrivateFileWarning, type ServiceImage } from './builds.ts'
 import type { Upload } from './build-contexts.ts'
 import { listBuildSecrets } from './build-options.ts'
 import type { Conversion, UntrackedFiles } from './conversion.ts'
@@ -267,7 +267,6 @@ function convert(
   const projectPaths = new ProjectPaths(conversion)
   projectPaths.checkChoices([...(untracked?.byPath.keys() ?? [])])
   const prepared = [...services].map(([name, service]) => prepare(conversion, projectPaths, name, service))
-  warnOfPrivateFiles(conversion, prepared)
   warnOfOwnProxy(conversion, prepared)
   const project = toSwarmProject(conversion, prepared, running)
   const readers = new Map([...services, ...listStepsWithEnvFiles(prepared)])
@@ -307,12 +306,13 @@ function convert(
     (effect) => (wasMentioned(effect, running.variableUsage, file.keptEnvFiles) ? 'mentioned' : 'news'),
   )
   for (const effect of news) conversion.report(effect)
+  const distinctUploads = [...new Map(uploads.map((each) => [each.id, each])).values()]
   const hostPaths = listCreatedHostPaths(conversion)
   return {
     request: { ...request, Variables: record, ...(hostPaths.length > 0 && { NewHostDirectories: hostPaths }) },
     localValues,
     untracked: describeUntracked(conversion, isLocal),
-    uploads: [...new Map(uploads.map((each) => [each.id, each])).values()],
+    uploads: distinctUploads.map((upload) => withPrivateFileWarning(conversion, upload, prepared)),
     warnings: stack.warnings,
     reminders: mentioned.filter(({ kind }) => kind !== 'unused-variables').map(describeEffect),
   }

@@ -12,6 +12,7 @@ import type { Mount } from '../../../shared/api-types/containers.ts'
 import type { Release, ReleaseContent, StackSpecs, SentRelease } from '../../../shared/api-types/releases.ts'
 import { failedPrecondition, invalidArgument, naming } from '../../../shared/base/errors.ts'
 import { STACK_LABEL } from '../../../shared/base/stack-labels.ts'
+import { listUploadDigests } from '../../../shared/releases/uploads.ts'
 import { clusterNetworks } from '../../convert/networks.ts'
 import { serviceSpecToJson } from '../../convert/services.ts'
 import { badRelease, desiredStackFromJson } from '../../convert/releases.ts'
@@ -108,7 +109,7 @@ export async function readSpecs(
     ...(KeptEnvFiles && { KeptEnvFiles }),
     ...(Commit !== undefined && { Commit }),
     ...(Project && { Project }),
-    ...(deployed && { Sources: deployed.Sources }),
+    ...(deployed && { Sources: deployed.Sources, Uploads: listUploadDigests(deployed.Inputs) }),
     Volumes: names,
     FilledVolumes: names.filter((name) => used.has(name)),
     FeatureLevel: releases.featureLevel ?? 0,

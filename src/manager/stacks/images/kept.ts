@@ -10,6 +10,7 @@ import {
 import { ADMIN } from '../../../shared/access/index.ts'
 import { imagesIn } from '../../../shared/service-spec/lookups.ts'
 import { digestIn, toUploadScope } from '../../../shared/releases/built-images.ts'
+import { listUploadDigests } from '../../../shared/releases/uploads.ts'
 import type { ReadView } from '../../store/index.ts'
 import type { ReleaseInputs } from '../../../shared/api-types/releases.ts'
 import { listKeepingManagers, listKeepingWorkers, listRunners } from './nodes.ts'
@@ -86,10 +87,7 @@ function listNeededReleases(view: ReadView, releases: readonly Release[]): reado
 
 function listUploads(view: ReadView, { id }: Release): readonly string[] {
   const inputs = JSON.parse(view.get('releaseContent', id)?.inputsJson || '{}') as ReleaseInputs
-  const builds = Object.values(inputs).flatMap(({ Build }) => (Build ? [Build, ...(Build.Bases ?? [])] : []))
-  const named = builds.flatMap(({ Contexts = {} }) => Object.values(Contexts))
-  const shipped = Object.values(inputs).flatMap(({ Shipped = [] }) => Shipped)
-  return [...builds, ...named, ...shipped].flatMap((each) => ('Context' in each ? each.Context : []))
+  return listUploadDigests(inputs)
 }
 
 const unique = (values: readonly string[]): readonly string[] => [...new Set(values)]

@@ -73,6 +73,8 @@ export const StackSpecs = z.object({
   Project: z.optional(ProjectTraits),
   /** The Compose files of the newest deployment, even if that has failed. */
   Sources: z.optional(z.array(ReleaseSource)),
+  /** The digests of that deployment's build contexts and mounted files. */
+  Uploads: z.optional(TEXTS),
 })
 export type StackSpecs = Infer<typeof StackSpecs>
 

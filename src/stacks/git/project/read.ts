@@ -71,9 +71,12 @@ async function convert(root: string, order: ProjectOrder): Promise<ReadProject> 
   const objects: LocalObjects = new Map()
   const local = new LocalTrees(objects)
   const trees = new Map<string, string>()
+  const uploadWarnings: string[] = []
   for (const upload of uploads) {
     const visit = unfetched.createVisitor(upload)
-    trees.set(upload.id, await addProjectPath(local, upload, (path) => toRealPath(root, path), visit))
+    const digest = await addProjectPath(local, upload, (path) => toRealPath(root, path), visit)
+    trees.set(upload.id, digest)
+    if (upload.warning !== undefined && !order.specs.Uploads?.includes(digest)) uploadWarnings.push(upload.warning)
   }
   const listed = withListings(request, local, {
     workingDir: file.directory.workingDir,
@@ -105,7 +108,7 @@ async function convert(root: string, order: ProjectOrder): Promise<ReadProject> 
     trees: [...new Set(trees.values())],
     digest: hash('sha256', JSON.stringify(inputs)),
     // Only the first warnings are kept.
-    warnings: [...adviseOnOverride(order, loaded, loading), ...warnings].map(withShortPaths),
+    warnings: [...adviseOnOverride(order, loaded, loading), ...uploadWarnings, ...warnings].map(withShortPaths),
     url: findUrl(whole, services),
   }
 }

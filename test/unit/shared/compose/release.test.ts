@@ -388,7 +388,8 @@ for (const [Dockerfile, ignored, expected] of [
 ] as const)
   test(`${JSON.stringify(Dockerfile)} gets ${expected ? 'one' : 'no'} warning of private files if "${ignored}" is ignored`, () => {
     const files = { Dockerfile, '.dockerignore': ignored, '.env': 'A=b', '.git/HEAD': '' }
-    const { warnings } = release('services: { web: { build: . }, worker: { build: . } }', {}, files)
+    const { uploads } = release('services: { web: { build: . }, worker: { build: . } }', {}, files)
+    const warnings = uploads.flatMap(({ warning }) => warning ?? [])
     assert.equal(warnings.length, expected ? 1 : 0, warnings.join())
     if (expected) assert.match(warnings.join(), expected)
   })
@@ -448,7 +449,6 @@ const LASTING_KEYS = [
   { container_name: '${PREFIX:-my}_web', networks: { proxy: { aliases: ['{{.Task.Slot}}'] } } },
   { configs: [{ source: 'site', mode: 440 }] },
   { build: { context: './missing' } },
-  { build: { context: '.', dockerfile_inline: 'FROM base\nCOPY . .' } },
 ]
 
 test('neither the same deployment nor an unrelated edit repeats a remark', () => {
@@ -456,7 +456,6 @@ test('neither the same deployment nor an unrelated edit repeats a remark', () =>
   const keysOfWeb = fc
     .subarray(LASTING_KEYS, { minLength: 1 })
     .map((all): object => Object.assign({}, ...all) as object)
-  const files = { ...FILES, '.env': '' }
   fc.assert(
     fc.property(keysOfWeb.filter(canBeDeployed), (keys) => {
       const toText = (VERSION: string): string =>
@@ -465,10 +464,10 @@ test('neither the same deployment nor an unrelated edit repeats a remark', () =>
           networks: { proxy: { external: true } },
           ...('configs' in keys && { configs: { site: { content: 'a' } } }),
         })
-      const first = release(toText('1'), {}, files)
+      const first = release(toText('1'))
       const deployed = { running: { ...after(first), sources: first.request.Sources } }
       assert.notDeepEqual(first.warnings, [])
-      for (const version of ['1', '2']) assert.deepEqual(release(toText(version), deployed, files).warnings, [])
+      for (const version of ['1', '2']) assert.deepEqual(release(toText(version), deployed).warnings, [])
     }),
     { numRuns: 40 },
   )
