@@ -7,6 +7,7 @@ import type { ReleaseEffect } from '../../../../shared/risks/index.ts'
 import { belongsOn } from '../../../placement/index.ts'
 import { containerOf } from '../../../facts/service-state.ts'
 import type { ReadView } from '../../../store/index.ts'
+import { hasFinished } from '../../../task-rules/ended.ts'
 import type { Draft } from './draft.ts'
 import { observe } from '../model/observe.ts'
 import type { DesiredService } from './service-order.ts'
@@ -54,7 +55,9 @@ function readDriverOptions(spec: ServiceSpec | undefined): ReadonlyMap<string, o
 
 /** Reports an unchanged service that lacks tasks, because the release will complete without repairing it. */
 export function warnOfFailures(draft: Draft, service: Service): void {
-  const { ready, desired } = observe(draft.writer.view, service)
-  if (ready < desired && service.jobStatus === undefined)
+  const { view } = draft.writer
+  const { ready, desired } = observe(view, service)
+  // A setup whose repeat has failed counts as finished.
+  if (ready < desired && service.jobStatus === undefined && !hasFinished(view, service))
     draft.report({ kind: 'failing-service', service: nameOf(service), ready, desired })
 }

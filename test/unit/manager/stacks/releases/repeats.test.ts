@@ -6,7 +6,7 @@ import { FailureAction, Maintenance, RestartCondition } from '../../../../../pro
 import { ProblemsRequest, type ProblemList } from '../../../../../proto/gen/status.ts'
 import { StackActionRequest } from '../../../../../proto/gen/stops.ts'
 import { isPaused } from '../../../../../src/manager/task-rules/update-status.ts'
-import { ReleaseScene, type ServiceSketch, type StackSketch } from '../../../../sim/release-scene.ts'
+import { ReleaseScene, toRollback, type ServiceSketch, type StackSketch } from '../../../../sim/release-scene.ts'
 
 const stack = (seed: ServiceSketch = {}, web: ServiceSketch = {}): StackSketch => ({
   services: { seed: { lacksPolicy: true, ...seed }, web },
@@ -82,6 +82,13 @@ test('status names a failed repeat, but neither as an outage nor as the fault of
     [['job-failed', false]],
   )
   assert.doesNotMatch(ofServices[0]!.advice, /rollback/)
+})
+
+test('a rollback does not report a seed whose repeat has failed as a service that lacks tasks', async () => {
+  const scene = await withFinishedSeed(1)
+  await succeed(scene, stack({}, { image: 'app:2' }))
+  await scene.run(5_000)
+  assert.deepEqual((await scene.plan(toRollback(0))).Warnings, [])
 })
 
 test('docker start runs a failing seed once', async () => {
