@@ -34,10 +34,14 @@ export function listMigrationRuns(view: ReadView, { id, number, steps }: Release
     }))
 }
 
-/** Returns the stack's completed releases, newest first. */
-function listCompleteReleases(view: ReadView, stack: string): readonly Release[] {
-  const complete = view.byName('release', stack).filter(({ state }) => state === ReleaseState.COMPLETE)
-  return complete.sort((a, b) => b.number - a.number)
+/** Returns the stack's releases that have left their code in place, even after a failure. The newest comes first. */
+function listEffectiveReleases(view: ReadView, stack: string): readonly Release[] {
+  const isEffective = ({ state, skipsRollback }: Release): boolean =>
+    state === ReleaseState.COMPLETE || (state === ReleaseState.FAILED && skipsRollback === true)
+  return view
+    .byName('release', stack)
+    .filter(isEffective)
+    .sort((a, b) => b.number - a.number)
 }
 
 /**
@@ -47,7 +51,7 @@ function listCompleteReleases(view: ReadView, stack: string): readonly Release[]
 export function listExpectedRuns(view: ReadView, stack: string, number = Infinity): readonly MigrationRun[] {
   const expected = new Map<string, MigrationRun>()
   let limit = number
-  for (const release of listCompleteReleases(view, stack)) {
+  for (const release of listEffectiveReleases(view, stack)) {
     if (release.number > limit) continue
     if (release.rollbackTo > 0) limit = release.rollbackTo
     // No deployment can repeat a command of `compose run`.
@@ -103,7 +107,7 @@ export function describeMissingRuns(view: ReadView, volume: Volume): string {
   const missing = listMissingRuns(view, volume)
   if (missing.length === 0) return ''
   const stack = volume.origin?.stack ?? ''
-  const fitting = listCompleteReleases(view, stack).find(
+  const fitting = listEffectiveReleases(view, stack).find(
     ({ number }) => listMissingRuns(view, volume, number).length === 0,
   )
   const deploy = view.get('gitSource', stack)?.url ? 'stack update --redeploy' : 'stack deploy'

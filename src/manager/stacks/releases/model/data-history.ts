@@ -8,17 +8,9 @@ import { formatRun, isUndone, listMigrationRuns, listMissingRuns } from '../../.
 import { listStackVolumes, mayWriteTo, type MigrationRun } from '../../../volumes/index.ts'
 import { findMigratingCommand } from './commands.ts'
 import { imageOf } from './databases.ts'
-import {
-  contentOf,
-  isChange,
-  isSameVersion,
-  isVerified,
-  isWrite,
-  listReleases,
-  releaseId,
-  specLeftBy,
-} from './records.ts'
+import { contentOf, isChange, isSameVersion, isWrite, listReleases, releaseId, specLeftBy } from './records.ts'
 import { runsOnce } from './specs.ts'
+import { hasLiveChanges, isVersion } from './unverified.ts'
 
 /** Returns true once a rollback has put the older data in place. */
 export const hasExchangedData = ({ steps }: Release): boolean =>
@@ -70,7 +62,7 @@ export function isDeployment(view: ReadView, release: Release): boolean {
 export function findLastDeployment(view: ReadView, stack: string): Release | undefined {
   return listReleases(view, stack).find((release) => {
     if (isRestart(view, release)) return false
-    if (isDeployment(view, release) && release.state === ReleaseState.COMPLETE) return release.steps.some(isChange)
+    if (isDeployment(view, release) && isVersion(view, release)) return release.steps.some(isChange)
     return hasChangedData(view, release)
   })
 }
@@ -85,15 +77,17 @@ export function isRestart(view: ReadView, release: Release): boolean {
   return restartsAny && changed.every(({ spec, before }) => isSameVersion(spec, before))
 }
 
-/** Returns the complete release whose code ran after `release` ended: itself, or the release it rolled back to. */
+/** Returns the version whose code ran after `release` ended: itself, or the release it rolled back to. */
 export function findCodeAfter(view: ReadView, release: Release): Release | undefined {
   const left = listLeftSpecs(view, release)
   const hasSameCode = (earlier: Release): boolean => {
     const specs = listLeftSpecs(view, earlier)
     return specs.length === left.length && specs.every((spec) => left.some((each) => isSameVersion(spec, each)))
   }
-  if (isVerified(release)) return release
-  const earlier = listReleases(view, release.stack).filter((each) => each.number < release.number && isVerified(each))
+  if (isVersion(view, release)) return release
+  const earlier = listReleases(view, release.stack).filter(
+    (each) => each.number < release.number && isVersion(view, each),
+  )
   // A command's release may have started other versions of its dependencies. Before the first deployment, these are
   // no application to return to.
   const hasStartedOthers = release.state === ReleaseState.COMPLETE && earlier.length > 0
@@ -117,10 +111,14 @@ export function findStateBefore(view: ReadView, undone: Release): Release | unde
   const { stack, number } = migration ?? undone
   return listReleases(view, stack)
     .filter((release) => release.number < number)
-    .filter((release) => release.state === ReleaseState.COMPLETE || hasChangedData(view, release))
+    .filter((release) => hasRun(view, release) || hasChangedData(view, release))
     .filter((release) => contentOf(view, release).services.some(({ spec }) => spec !== undefined))
     .find((release) => findCodeAfter(view, release) !== undefined)
 }
+
+/** Unlike `isVersion`, this includes the releases of builds and commands. */
+const hasRun = (view: ReadView, release: Release): boolean =>
+  release.state === ReleaseState.COMPLETE || hasLiveChanges(view, release)
 
 const hasChangedData = (view: ReadView, release: Release): boolean =>
   listChangedData(view, release).length > 0 || listMigrationRuns(view, release).length > 0
@@ -157,8 +155,8 @@ export function listSchemaDifferences(view: ReadView, target: Release): readonly
   const left = later.flatMap((release) => listMigrationRuns(view, release)).filter(stays)
   const missing = volumes.flatMap((volume) => listMissingRuns(view, volume, target.number))
   const migrating = later.filter(({ number }) => left.some((run) => run.release === number))
-  // The code of `target` has run until the next complete release.
-  const next = migrating.find(({ number, state }) => number > target.number && state === ReleaseState.COMPLETE)
+  // The code of `target` has run until the next release that went live.
+  const next = migrating.find((release) => release.number > target.number && hasRun(view, release))
   const undone = next ?? migrating.at(-1)
 
   const effects = left.map(toRemainingMigration)

@@ -160,11 +160,12 @@ export function removeRelease(view: WriteView, { id }: Release): void {
   if (view.get('releaseImages', id) !== undefined) view.remove('releaseImages', id)
 }
 
-/** Returns the specs to which the stack can roll back, from its complete releases and its releases in progress. */
+/** Returns the specs to which the stack can roll back, from the releases that have left them in place or are in progress. */
 export function listKeptSpecs(view: ReadView, releases: Iterable<Release>): readonly ServiceSpec[] {
   return [...releases].flatMap((release) => {
     const { services } = contentOf(view, release)
     if (isInProgress(release)) return services.flatMap(({ spec, before }) => [spec ?? [], before ?? []].flat())
-    return release.state === ReleaseState.COMPLETE ? services.flatMap(({ spec }) => spec ?? []) : []
+    const hasLeftSpecs = release.state === ReleaseState.COMPLETE || release.skipsRollback === true
+    return hasLeftSpecs ? services.flatMap(({ spec }) => spec ?? []) : []
   })
 }

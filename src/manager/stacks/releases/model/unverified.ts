@@ -9,7 +9,7 @@ import { failedPrecondition } from '../../../../shared/base/errors.ts'
 import { ISOLATED_FAILURES_LEVEL } from '../../../../shared/base/feature-level.ts'
 import type { ReadView, WriteView } from '../../../store/index.ts'
 import { isFullyStopped } from '../../../task-rules/stops.ts'
-import { contentOf, isSameVersion, isVerified, isWrite, listReleases, specLeftBy } from './records.ts'
+import { contentOf, isPreparatory, isSameVersion, isVerified, isWrite, listReleases, specLeftBy } from './records.ts'
 
 export const isolatesFailures = (view: ReadView): boolean =>
   (view.cluster()?.featureLevel ?? 0) >= ISOLATED_FAILURES_LEVEL
@@ -37,13 +37,31 @@ export function hasPassed({ steps, skipsRollback }: Release, name: string): bool
   return skipsRollback === true && hasWatched && done.some((step) => step.name === name && isWrite(step))
 }
 
-/** Returns the services whose new versions have passed in a release that leaves its services. */
-export function listLiveChanges(view: ReadView, release: Release): readonly string[] {
+/** Returns the services to which the release gives a new version. */
+function listChanges(view: ReadView, release: Release): readonly string[] {
   return contentOf(view, release)
     .services.filter(({ preStartOf, spec, before }) => preStartOf === '' && !isSameVersion(spec, before))
     .map(({ name }) => name)
-    .filter((name) => hasPassed(release, name))
+    .filter((name) => release.steps.some((step) => step.name === name && isWrite(step)))
 }
+
+/** Returns the services whose new versions have passed in a release that leaves its services. */
+export const listLiveChanges = (view: ReadView, release: Release): readonly string[] =>
+  listChanges(view, release).filter((name) => hasPassed(release, name))
+
+/** Returns true if a release has failed only because of services that it has not changed. */
+export function areAllChangesLive(view: ReadView, release: Release): boolean {
+  const names = listChanges(view, release)
+  return names.length > 0 && names.every((name) => hasPassed(release, name))
+}
+
+/** While a side service crashes, each release fails. Those whose changes went live are still versions of the stack. */
+export const hasLiveChanges = (view: ReadView, release: Release): boolean =>
+  !isPreparatory(release) && listLiveChanges(view, release).length > 0
+
+/** Returns true if the stack has run with the release's code, so that a rollback can return to it. */
+export const isVersion = (view: ReadView, release: Release): boolean =>
+  isVerified(release) || hasLiveChanges(view, release)
 
 /**
  * Returns the spec that the service would have if each of its failures had been rolled back. Undefined if no release

@@ -38,10 +38,11 @@ import {
 import type { Draft } from './draft.ts'
 import { findLiveTask } from '../model/observe.ts'
 import { after, sortByNeeds } from '../model/order.ts'
-import { findService, isChange, isVerified, newStep, releaseId } from '../model/records.ts'
+import { findService, isChange, newStep, releaseId } from '../model/records.ts'
 import { runsOnce } from '../model/specs.ts'
 import { findForeignUser, hasPeers, isDatabase, listMainMounts, listMountsOf } from '../model/stack-data.ts'
 import { listUnmanagedData, listWrittenVolumes, writesTo } from '../model/stack-data.ts'
+import { isVersion } from '../model/unverified.ts'
 import type { Writer } from '../model/writes.ts'
 
 /**
@@ -76,7 +77,7 @@ function findSameRollback(view: ReadView, target: Release, points: readonly Rest
 /** Returns the data target that matches the running code, if a plain rollback has already undone the deployment. */
 function findAfterPlainRollback(view: ReadView, undone: Release): Pick<Release, 'number'> | undefined {
   const current = listLaterReleases(view, undone).findLast(
-    (release) => isVerified(release) && release.origin !== ReleaseOrigin.SERVICES && !isRestart(view, release),
+    (release) => isVersion(view, release) && release.origin !== ReleaseOrigin.SERVICES && !isRestart(view, release),
   )
   const number = current?.rollbackTo ?? 0
   if (number === 0 || number >= undone.number) return undefined

@@ -32,7 +32,7 @@ import { withCurrentSlotVolumes } from './slot-volumes.ts'
 import { contentOf, findService, isInProgress, isSameVersion, listReleases } from '../model/records.ts'
 import { isPreparatory, isVerified, isWrite, specLeftBy, stackOfSpec } from '../model/records.ts'
 import { replicasOf, runsOnce, sharesData, withContainer, withManualScaling } from '../model/specs.ts'
-import { listLiveChanges } from '../model/unverified.ts'
+import { hasLiveChanges, isVersion } from '../model/unverified.ts'
 import { planRollbackValues } from './variables/keep.ts'
 import { listFiles, type NewPayloads } from './variables/payloads.ts'
 import { createValueCheck } from './variables/undo.ts'
@@ -150,10 +150,6 @@ function askAboutIncomplete(draft: Draft, target: Release): void {
   draft.report({ kind: 'incomplete-release', release: number, hasFailed: state === ReleaseState.FAILED })
 }
 
-/** While a side service crashes, each release fails. Those whose changes went live are still versions of the stack. */
-const hasLiveChanges = (view: ReadView, release: Release): boolean =>
-  !isPreparatory(release) && listLiveChanges(view, release).length > 0
-
 /** Returns true if a service that has failed or was held back in the release has another version now. */
 function bringsFailureBack(view: ReadView, release: Release): boolean {
   const unproven = release.steps.filter((step) => isWrite(step) && step.state !== StepState.DONE)
@@ -169,7 +165,7 @@ function bringsFailureBack(view: ReadView, release: Release): boolean {
 function askAboutSecondStep(draft: Draft, target: Release): void {
   const { view, stack } = draft.writer
   const [newest, ...earlier] = listReleases(view, stack).filter((release) => !isPreparatory(release))
-  const running = earlier.find((release) => isVerified(release) || hasLiveChanges(view, release))
+  const running = earlier.find((release) => isVersion(view, release))
   const hasFailed = newest?.state === ReleaseState.FAILED || newest?.state === ReleaseState.CANCELLED
   const hasRolledBack = hasFailed && newest.skipsRollback !== true
   const hasOnlyNewValues = newest?.origin === ReleaseOrigin.VARIABLES

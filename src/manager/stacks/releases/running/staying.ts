@@ -71,7 +71,9 @@ export function noteSkippedRollback(run: Run): void {
   const { steps } = run.release
   const unverified = steps.filter((step) => isWrite(step) && hasChanged(step) && !hasPassed(run.release, step.name))
   const names = unverified.map(({ name }) => name).join(', ')
-  const again = steps.some(({ name }) => hasPassed(run.release, name)) ? names : 'all services'
+  const isSettled = ({ name, spec }: ReleaseService): boolean =>
+    hasPassed(run.release, name) || (spec !== undefined && steps.every((step) => step.name !== name))
+  const again = run.content.services.some(isSettled) ? names : 'all services'
   const removed = steps.filter((step) => step.kind === StepKind.REMOVE && hasChanged(step)).map(({ name }) => name)
   const state =
     removed.length === 0

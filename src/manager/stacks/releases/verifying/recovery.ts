@@ -18,6 +18,7 @@ import { findMigratingCommand } from '../model/commands.ts'
 import { adviseDataRollback, adviseFurtherBack, findCodeAfter, findStateBefore } from '../model/data-history.ts'
 import { hasAllPoints, mayHaveMigratedAtStart, toRemainingMigration } from '../model/data-history.ts'
 import { isWrite } from '../model/records.ts'
+import { areAllChangesLive } from '../model/unverified.ts'
 import { listReports, listRouted, measureStageMs, readStages } from './route-reports.ts'
 import type { Run } from '../run.ts'
 import { listSymptoms, sumWaits } from './waits.ts'
@@ -83,6 +84,7 @@ function adviseOnData({ view, release }: Pick<Run, 'view' | 'release'>): string 
 /** Adds advice on `rollback --data` to a failed release, if it may have changed data that has restore points. */
 export function noteDataRollback(run: Run): void {
   const { view, release } = run
+  if (areAllChangesLive(view, release)) return
   // After `compose run`, the earlier code runs on migrated data even if this release has written nothing.
   const command = release.origin === ReleaseOrigin.DEPLOY ? findMigratingCommand(view, release) : undefined
   const migrations = command ? listMigrationRuns(view, command) : []

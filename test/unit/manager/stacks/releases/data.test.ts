@@ -35,7 +35,7 @@ import {
 } from '../../../../sim/release-scene.ts'
 import { at } from '../../../../sim/tag-scene.ts'
 import { VolumeWorker, volumeWorkers } from '../../../../sim/volume-worker.ts'
-import { shop, startsOf, toRunRequest } from './shop.ts'
+import { keepCrashing, shop, startsOf, toRunRequest } from './shop.ts'
 
 type Changes = Readonly<Record<string, ServiceSketch>>
 type Refusal = () => PointResult | undefined
@@ -813,4 +813,35 @@ test('a service that a rollback with data brings back does not start on the newe
   assert.deepEqual([scene.service('shop_report')?.suspended, volumeOf(scene, 'shop_db').epoch], [true, 0])
   assert.equal((await scene.end(release)).State, 'complete')
   assert.equal(scene.running('shop_report').length, 1)
+})
+
+/** Deploys these versions while a side service crashes. They are releases 2 and later, and all fail. */
+async function startWithCrashingExporter(...numbers: readonly number[]): Promise<ReleaseScene> {
+  const scene = await startShop({ exporter: {} })
+  keepCrashing(scene, 'shop_exporter')
+  await scene.ask(ControlService.stopStack, StackActionRequest.create({ stack: 'shop', isDown: true }))
+  await scene.run(5_000)
+  for (const number of numbers) {
+    const stack = version(number, { exporter: {} })
+    const request = number === numbers[0] ? await scene.accept(stack, START_STOPPED) : stack
+    const { State, Notes } = await scene.deploy(request)
+    assert.doesNotMatch(Notes.join(), /rollback --data/)
+    assert.deepEqual([State, scene.imageOf('shop_web')], ['failed', `app:${number}`])
+  }
+  return scene
+}
+
+test('while a side service fails each release, a rollback with data undoes only the last one', async () => {
+  const scene = await startWithCrashingExporter(2, 3, 4)
+  const { Number: number, RollbackTo } = await scene.deploy(WITH_DATA)
+  assert.deepEqual([RollbackTo, scene.imageOf('shop_web')], [3, 'app:3'])
+  assert.deepEqual(listRestoredReleases(scene, number), [4, 4])
+  assert.match((await scene.plan(toRollback(4))).Warnings.join(), /lacks the migration shop_migrate of release 4/)
+})
+
+test('while a side service fails each release, the data can follow a plain rollback', async () => {
+  const scene = await startWithCrashingExporter(2, 3, 4)
+  assert.match((await scene.deploy(toRollback(2))).Notes.join(), /--data shop 2"/)
+  const { Number: number, RollbackTo } = await scene.deploy(WITH_DATA)
+  assert.deepEqual([RollbackTo, listRestoredReleases(scene, number)], [2, [3, 3]])
 })

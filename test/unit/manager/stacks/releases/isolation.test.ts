@@ -210,6 +210,13 @@ test('an unverified service that a release does not change fails it, but rolls n
   assert.equal(isUnverified(scene, 'exporter'), false)
 })
 
+test('a release that only verifies a side service does not call the others unverified', async () => {
+  const scene = await ReleaseScene.start()
+  await scene.deploy(site({ exporter: CRASHES }))
+  const { Notes } = await scene.deploy(site({ exporter: CRASHES }))
+  assert.match(Notes.join(), /the next deployment verifies shop_exporter again/)
+})
+
 test('a pruned service stays as long as the one that may be its successor fails', async () => {
   const scene = await ReleaseScene.start()
   await scene.deploy(site({ old: {} }))
@@ -239,6 +246,14 @@ test('while a side service fails each release, a rollback undoes only the last c
   for (const image of ['app:2', 'app:3', 'app:3']) await scene.deploy(site({ web: { image } }))
   const { RollbackTo } = await scene.deploy(toRollback(0))
   assert.deepEqual([RollbackTo, scene.imageOf('shop_web')], [3, 'app:2'])
+})
+
+test('the configs of a release that only a side service has failed are kept for a rollback', async () => {
+  const scene = await ReleaseScene.start()
+  for (const page of ['one', 'two', 'three', 'four'])
+    await scene.deploy({ ...site({ exporter: CRASHES, web: { config: 'shop_page' } }), configs: { shop_page: page } })
+  await scene.deploy({ ...site({ web: { config: 'shop_page' } }), configs: { shop_page: 'four' } })
+  assert.equal((await scene.deploy(await scene.accept(toRollback(1), 'incomplete-release'))).RollbackTo, 1)
 })
 
 test('a rollback asks before it brings back a side service that has been repaired since', async () => {
