@@ -44,7 +44,7 @@ export interface Upload {
   readonly paths?: readonly string[]
   /** The Dockerfile has `COPY . .` or the like. */
   readonly isCopiedWhole?: boolean
-  /** Names the private files that the build copies. It is shown unless `StackSpecs.Uploads` has this upload's digest. */
+  /** Names the private files that the build copies. Show it unless `StackSpecs.Uploads` has this upload's digest. */
   readonly warning?: string
 }
 

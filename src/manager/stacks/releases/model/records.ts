@@ -160,7 +160,7 @@ export function removeRelease(view: WriteView, { id }: Release): void {
   if (view.get('releaseImages', id) !== undefined) view.remove('releaseImages', id)
 }
 
-/** Returns the specs to which the stack can roll back, from the releases that have left them in place or are in progress. */
+/** Returns the specs to which the stack can roll back, from the releases that have left them or are in progress. */
 export function listKeptSpecs(view: ReadView, releases: Iterable<Release>): readonly ServiceSpec[] {
   return [...releases].flatMap((release) => {
     const { services } = contentOf(view, release)
