@@ -1,6 +1,7 @@
 /** The working node's side of an operation on a volume. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { setImmediate } from 'node:timers/promises'
 import { OperationPhase, Volume } from '../../../proto/gen/objects.ts'
 import { systemClock } from '../../../src/shared/base/clock.ts'
 import { silentLogger } from '../../../src/shared/base/logger.ts'
@@ -21,22 +22,24 @@ function createTarget(extension: VolumeExtension = {}) {
     prepare: async () => void transfers.push('prepare'),
     finish: async () => void transfers.push('finish'),
   }
-  const runAfterRestart = async (volume: Volume) => {
-    const ended = Promise.withResolvers<undefined>()
-    const jobs = new VolumeJobs({
+  const createJobs = (changed: () => void) =>
+    new VolumeJobs({
       disk,
       extensions: () => [{ operator: () => operator }, extension],
       nodeId: 'target',
       clock: systemClock(),
       logger: silentLogger,
       faults: createBasics().faults,
-      changed: () => ended.resolve(undefined),
+      changed,
     })
+  const runAfterRestart = async (volume: Volume) => {
+    const ended = Promise.withResolvers<undefined>()
+    const jobs = createJobs(() => ended.resolve(undefined))
     jobs.follow([volume])
     await ended.promise
     return jobs.reports([volume]).map(({ done, dataId }) => ({ done, dataId }))
   }
-  return { disk, transfers, runAfterRestart }
+  return { disk, transfers, createJobs, runAfterRestart }
 }
 
 test('a node that restarts with an old assignment reports its sealed volume, and transfers nothing into it', async () => {
@@ -64,4 +67,14 @@ for (const [what, other] of [
 test('a check that refuses the prepared files fails the operation before the tasks stop', async () => {
   const { runAfterRestart } = createTarget({ beforeStop: () => Promise.reject(new Error('another version')) })
   assert.deepEqual(await runAfterRestart(toMove(OperationPhase.PREPARING)), [{ done: false, dataId: '' }])
+})
+
+test('the working node reports nothing while the tasks stop, because the leader would take that for the lock', async () => {
+  const { transfers, createJobs, runAfterRestart } = createTarget()
+  await runAfterRestart(toMove(OperationPhase.PREPARING))
+  const stopping = [toMove(OperationPhase.STOPPING)]
+  const jobs = createJobs(() => undefined)
+  jobs.follow(stopping)
+  await setImmediate()
+  assert.deepEqual([jobs.reports(stopping), transfers], [[], ['prepare']])
 })

@@ -30,6 +30,7 @@ class Scene {
   excludedIds: readonly string[] = []
   enforcesLeases = true
   hasFailedDisk = false
+  operation: Group['operation']
 
   constructor(options: Record<string, string> = {}) {
     this.#options = options
@@ -58,7 +59,7 @@ class Scene {
       awaitsStart: () => this.isStopped,
       lacks: () => '',
       hasFailed: (id: string) => id === this.failedId,
-      operation: undefined,
+      operation: this.operation,
     }
     return { volumes, ownerId: 'a', options: parseOptions(this.#options), nodes, obstacle, ...rest }
   }
@@ -412,4 +413,20 @@ test('a replica that has stopped reporting does not take over', () => {
   scene.loseOwner({ b: {} }, 0)
   assert.equal(scene.loseOwner({}), undefined)
   assert.equal(scene.record?.revoked, false)
+})
+
+test('an owner that returns during a takeover gets no lease', () => {
+  const scene = protect()
+  const { nodeId } = scene.loseOwner({ b: {} }) ?? assert.fail()
+  scene.operation = { nodeId, isTakeover: true }
+  scene.set('a', { downForMs: undefined })
+  assert.equal(scene.renew({ b: 0 }), 0)
+})
+
+test('a forced takeover expires when the owner returns, so that it cannot apply to a later failure', () => {
+  const scene = protect()
+  scene.record = { ...scene.record!, forcedNodeId: 'b' }
+  const before = scene.record
+  scene.renew(Object.fromEntries(scene.copies.map((nodeId) => [nodeId, 0])))
+  assert.deepEqual(scene.record, { ...before, forcedNodeId: '' })
 })

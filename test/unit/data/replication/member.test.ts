@@ -155,3 +155,12 @@ test('a replica counts as fresh and complete only for a snapshot that it has, an
   assert.deepEqual(report('1-2-bbbbbbbb', 'b', true), { stale: true, closedVersion: 0 })
   assert.deepEqual(report(SNAPSHOT, 'before its reboot', false), { stale: true, closedVersion: 0 })
 })
+
+test('an owner that has shut down serves again only without standbys, which believe that they have all its data', () => {
+  const owner = createMember('a')
+  owner.close()
+  owner.renewed({ ...RECORD, version: 6 }, 24_000, 0)
+  assert.equal(owner.deadlineMs(), -Infinity)
+  owner.renewed({ ...RECORD, version: 7, copies: [] }, 24_000, 0)
+  assert.equal(owner.deadlineMs(), Infinity)
+})

@@ -4,9 +4,11 @@ import { test } from 'node:test'
 import {
   MountType,
   Node,
+  ProcessPhase,
   PublishMode,
   Release,
   ReleaseContent,
+  RestartCondition,
   Service,
   TaskState,
   UpdateOrder,
@@ -16,7 +18,7 @@ import type { DeepPartial, Mount, Task } from '../../../../proto/gen/objects.ts'
 import { newTask } from '../../../../src/manager/orchestrator/index.ts'
 import { findDeparture } from '../../../../src/manager/task-rules/departure.ts'
 import { withChosenOrder } from '../../../../src/manager/task-rules/start-first.ts'
-import { findSupervision } from '../../../../src/manager/task-rules/supervision.ts'
+import { findSupervision, needsFreshContainer } from '../../../../src/manager/task-rules/supervision.ts'
 import { seededRandom } from '../../../../src/shared/base/random.ts'
 import { STACK_LABEL } from '../../../../src/shared/base/stack-labels.ts'
 import { node, storeWith, task } from '../volumes/world.ts'
@@ -124,4 +126,71 @@ test('a task that writes files is exclusive, unless the user has chosen start-fi
   assert.equal(await isExclusive(writer, UpdateOrder.STOP_FIRST), true)
   assert.equal(await isExclusive(writer, UpdateOrder.START_FIRST), false)
   assert.equal(await isExclusive({}, UpdateOrder.STOP_FIRST), false)
+})
+
+test('a job that writes files is exclusive whatever its order of updates says, and its node never restarts it', async () => {
+  const { store, service } = await deploy({ mount: { type: BIND, source: '/srv' } })
+  const spec = { ...service.spec, update: { order: UpdateOrder.START_FIRST } }
+  const job = Service.create({ ...service, spec, jobStatus: {} })
+  const place = { slot: 1, nodeId: '', containment: undefined, cluster: undefined }
+  const start = { desiredState: TaskState.COMPLETE, startAfterMs: 0, nowMs: 0 }
+  assert.equal(newTask({ service: job, ...place, ...start, random: seededRandom(1) }).exclusive, true)
+  assert.equal(
+    store.view((view) => findSupervision(view, job)),
+    undefined,
+  )
+})
+
+test('an update outside a release keeps the order that the file has chosen', async () => {
+  const { store, service } = await deploy({ endpoint: PUBLISHED })
+  await store.update((view) => {
+    const services = [{ name: 'web', spec: service.spec, hasOrder: true }]
+    view.create('release', Release.create({ id: 'shop/1', stack: 'shop', number: 1 }))
+    view.create('releaseContent', ReleaseContent.create({ id: 'shop/1', services }))
+  })
+  assert.equal(
+    store.view((view) => withChosenOrder(view, service)),
+    service,
+  )
+})
+
+test('no task leaves a node that shuts down while a release of its stack runs', async () => {
+  const { store, service, running } = await deploy({})
+  await store.update((view) => view.create('release', Release.create({ id: 'shop/1', stack: 'shop', number: 1 })))
+  assert.equal(
+    store.view((view) => findDeparture(view, service, running)),
+    undefined,
+  )
+})
+
+test('no task leaves a node that shuts down, unless the leader has decided to move its tasks', async () => {
+  const { store, service, running } = await deploy({})
+  await store.update((view) => view.update('node', Node.create({ ...view.get('node', 'a'), withdrawal: {} })))
+  assert.equal(
+    store.view((view) => findDeparture(view, service, running)),
+    undefined,
+  )
+})
+
+test('a planned reboot interrupts neither a job nor a task that nothing would start again', async () => {
+  const { store, service, running } = await deploy({})
+  await store.update((view) =>
+    view.update('node', { ...node('a'), meta: view.get('node', 'a')?.meta, plannedReboot: {} }),
+  )
+  const departureOf = (changes: DeepPartial<Service>) =>
+    store.view((view) => findDeparture(view, Service.create({ ...service, ...changes }), running))
+  assert.equal(departureOf({}), 'reboot')
+  assert.equal(departureOf({ jobStatus: {} }), undefined)
+  assert.equal(departureOf({ spec: { task: { restart: { condition: RestartCondition.NONE } } } }), undefined)
+})
+
+test('a container is given up for a fresh one only between failed starts, and only if it has no files', async () => {
+  const { service } = await deploy({})
+  const isGivenUp = (state: TaskState, phase: ProcessPhase, hasKeptFiles?: boolean): boolean =>
+    needsFreshContainer(task(service, 1, { status: { state, process: { phase, hasKeptFiles } } }))
+  assert.equal(isGivenUp(TaskState.STARTING, ProcessPhase.DOWN, false), true)
+  assert.equal(isGivenUp(TaskState.STARTING, ProcessPhase.DOWN, true), false)
+  assert.equal(isGivenUp(TaskState.STARTING, ProcessPhase.DOWN), false)
+  assert.equal(isGivenUp(TaskState.STARTING, ProcessPhase.STARTING, false), false)
+  assert.equal(isGivenUp(TaskState.READY, ProcessPhase.DOWN, false), false)
 })

@@ -18,6 +18,7 @@ import { refusalAmong } from '../../../../src/manager/placement/index.ts'
 import { isDrained } from '../../../../src/manager/task-rules/task-life.ts'
 import type { VolumeStanding } from '../../../../src/manager/volumes/index.ts'
 import { findBlockingCondition } from '../../../../src/shared/causes/conditions.ts'
+import { OLD_TASK_WAIT_MS } from '../../../../src/manager/task-rules/restart.ts'
 import { node, NOW_MS, task } from './builders.ts'
 
 const { NEW, PENDING, READY, RUNNING, COMPLETE, SHUTDOWN, FAILED, REMOVE } = TaskState
@@ -93,6 +94,21 @@ const overlapping = { predecessor: { taskId: 'a', overlaps: true } }
 const unplaceable = { nodeId: '', desiredState: READY, status: { error: 'no suitable node' } }
 
 const cases: readonly Case[] = [
+  {
+    name: 'a replacement that may have started is not removed when the old task turns out to be fit',
+    tasks: [task('a', RUNNING), task('b', TaskState.ASSIGNED, { predecessor: { taskId: 'a' }, ...newer })],
+    steps: [],
+    wakeInMs: 299_000,
+  },
+  {
+    name: 'a task of a stop-first service waits for a predecessor that it was to overlap, once that is stopping',
+    tasks: [
+      task('a', RUNNING, { desiredState: SHUTDOWN, terminatingSinceMs: NOW_MS }),
+      task('b', READY, { desiredState: READY, ...overlapping, ...newer }),
+    ],
+    steps: [],
+    wakeInMs: OLD_TASK_WAIT_MS,
+  },
   {
     name: 'a serving task on a drained node waits for its turn',
     tasks: [task('a', RUNNING)],

@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { NodeState, OperationPhase, TaskState, type Volume } from '../../../../proto/gen/objects.ts'
 import { bindingOf, claimVolumes, toVolumeReference } from '../../../../src/manager/volumes/index.ts'
 import { listDirectories } from '../../../../src/manager/volumes/directories.ts'
-import { withOwner } from '../../../../src/manager/volumes/mounts.ts'
+import { withClaim, withOwner } from '../../../../src/manager/volumes/mounts.ts'
 import { ManualClock } from '../../../kit/manual-clock.ts'
 import { node, service, storeWith, task, volume, type World } from './world.ts'
 import { volumeWarnings } from '../../../../src/manager/volumes/warnings.ts'
@@ -52,6 +52,17 @@ const CASES: Readonly<Record<string, readonly [World, string | RegExp]>> = {
       services: [service('db', { sources: ['data-{{.Task.Slot}}'], replicas: 2 })],
       tasks: [task(db, 2, { nodeId: 'b' })],
       volumes: [volume('data-1@b')],
+    },
+    'b',
+  ],
+  'a slot without a claim returns to the node of its last task, and not to that of an earlier one': [
+    {
+      tasks: [
+        task(db, 1, { nodeId: 'a', desiredState: TaskState.SHUTDOWN }),
+        task(db, 1, { nodeId: 'b' }),
+        task(db, 1),
+      ],
+      volumes: [volume('data@a'), volume('data@b')],
     },
     'b',
   ],
@@ -343,4 +354,62 @@ test('a slot mounts the volume that it has claimed, although its template now na
   const claimed = volume('v-old@a', { db: [1] }, { namedFor: { nodeId: 'a', hostname: 'old' } })
   const store = await storeWith({ services: [named], volumes: [volume('v-a@a'), claimed] })
   assert.deepEqual(await store.update((view) => claimVolumes(view, task(named, 1), node('a'))), [claimed.id])
+})
+
+const PAIR = service('db', { replicas: 2 })
+const PER_SLOT = service('db', { sources: ['data-{{.Task.Slot}}'], replicas: 2 })
+
+const SECOND_SLOTS: Readonly<Record<string, World>> = {
+  'is named after it, while the first slot has no node': {
+    services: [PER_SLOT],
+    tasks: [task(PER_SLOT, 1)],
+    volumes: [volume('data-2@b')],
+  },
+  'the first slot does not need, because that runs elsewhere': {
+    services: [PAIR],
+    tasks: [task(PAIR, 1, { nodeId: 'a' })],
+    volumes: [volume('data@b')],
+  },
+  'the first slot does not need, because that waits for its own': {
+    services: [PAIR],
+    tasks: [task(PAIR, 1)],
+    volumes: [volume('data@a', { db: [1] }), volume('data@b')],
+  },
+}
+
+for (const [what, world] of Object.entries(SECOND_SLOTS))
+  test(`a second slot takes the existing volume that ${what}`, async () => {
+    const store = await storeWith(world)
+    assert.equal(store.view((view) => bindingOf(view, task(world.services![0]!, 2))).nodeId, 'b')
+  })
+
+test('a command finds an existing volume, although its service has not been created', async () => {
+  const store = await storeWith({ volumes: [volume('data@b')] })
+  assert.equal(store.view((view) => bindingOf(view, task(db, 1, { serviceId: '', oneOff: {} }))).nodeId, 'b')
+})
+
+test('a task whose node is already chosen waits if its data is on another one', async () => {
+  const store = await storeWith({ services: [db], volumes: [volume('data@a', { db: [1] })] })
+  const { waitsFor = '' } = store.view((view) => bindingOf(view, task(db, 1, { nodeId: 'b' })))
+  assert.match(waitsFor, /is on node a, and the task needs node b/)
+})
+
+test('a slot mounts an unclaimed volume that was named after its node before that was renamed', async () => {
+  const named = service('db', { sources: ['v-{{.Node.Hostname}}'] })
+  const earlier = volume('v-old@a', {}, { namedFor: { nodeId: 'a', hostname: 'old' } })
+  const store = await storeWith({ services: [named], volumes: [earlier] })
+  const ids = await store.update((view) => claimVolumes(view, task(named, 1), node('a'), () => 'empty'))
+  assert.deepEqual(ids, [earlier.id])
+})
+
+test('a slot that gives up a volume does not permit the other slots to leave it', () => {
+  const claims = [
+    { serviceName: 'db', slots: [1, 2] },
+    { serviceName: 'cache', slots: [1], mayLeave: true },
+  ]
+  const released = withClaim(volume('data@a', {}, { claims }), task(db, 2), false)
+  assert.deepEqual(
+    released.claims.find(({ serviceName }) => serviceName === 'db'),
+    { serviceName: 'db', slots: [1] },
+  )
 })

@@ -12,6 +12,7 @@ import { bindingOf } from '../../../../src/manager/volumes/index.ts'
 import { checkMountDrivers } from '../../../../src/manager/volumes/mount-drivers.ts'
 import { formatLags } from '../../../../src/manager/volumes/status.ts'
 import { volumeWarnings } from '../../../../src/manager/volumes/warnings.ts'
+import { mayBeUnsaved } from '../../../../src/manager/volumes/writers.ts'
 import { node, storeWith, task, volume, type World } from './world.ts'
 
 type Options = NonNullable<Parameters<typeof Mount.fromPartial>[0]['volume']>
@@ -263,3 +264,22 @@ for (const [what, container, waits] of [
     const { waitsFor = '' } = store.view((view) => bindingOf(view, waiting(db)))
     assert.match(waitsFor, waits ? /^database in use by db\.1: .*"essaim service scale db=1"/ : /^$/)
   })
+
+test('a single server keeps its permission to share files only for a partner with that permission and those files', async () => {
+  const sharing = { ...server('db'), keepsSharing: true }
+  const keepsSharing = async (other: Service) =>
+    (await storeWith({ services: [sharing, other] })).view((view) => withNeededSharing(view, sharing).keepsSharing)
+  assert.equal(await keepsSharing({ ...server('other'), keepsSharing: true }), true)
+  assert.equal(await keepsSharing(server('other')), undefined)
+  assert.equal(await keepsSharing({ ...server('other', {}, { source: 'logs' }), keepsSharing: true }), undefined)
+})
+
+test('a rollback may skip a volume as unsaved only if Redis writes to it without an append-only file', async () => {
+  const data = volume('data@a', { db: [1] })
+  const isUnsaved = async (...services: readonly Service[]) =>
+    (await storeWith({ services })).view((view) => mayBeUnsaved(view, data))
+  assert.equal(await isUnsaved(server('db', {}, { image: 'redis' })), true)
+  assert.equal(await isUnsaved(server('db', {}, { image: 'redis', args: ['--appendonly', 'yes'] })), false)
+  assert.equal(await isUnsaved(server('db')), false)
+  assert.equal(await isUnsaved(), false)
+})

@@ -258,3 +258,8 @@ test('an edit of any program is reported exactly if files are no longer at their
     }),
   )
 })
+
+test('the database of a task is recorded although its service has changed without replacing it', async () => {
+  const { stored } = await report({ ...withMount('data', '/data'), specVersion: 2 }, DATABASE)
+  assert.equal(stored.data?.places.length, 1)
+})

@@ -265,3 +265,12 @@ test('a second replicated volume of one name is not adopted', async () => {
   )
   assert.equal(summary(volumes), 'data@a on a for [db.1]')
 })
+
+test('a volume that its node has not created stays tracked, unless the node has found a foreign one', async () => {
+  const volumes = [{ ...own, dataId: '' }]
+  const countAfter = async (foreign: boolean): Promise<number> => {
+    const report = AbsentVolume.create({ volumeId: own.id, foreign })
+    return (await after({ volumes }, (view) => writeAbsent(view, node('a'), report))).length
+  }
+  assert.deepEqual([await countAfter(false), await countAfter(true)], [1, 0])
+})

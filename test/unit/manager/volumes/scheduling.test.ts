@@ -2,11 +2,11 @@
 import assert from 'node:assert/strict'
 import { test, type TestContext } from 'node:test'
 import { setImmediate } from 'node:timers/promises'
-import { MountType, Service, type Volume } from '../../../../proto/gen/objects.ts'
+import { MountType, Service, TaskState, type Volume } from '../../../../proto/gen/objects.ts'
 import { createScheduler } from '../../../../src/manager/scheduler/index.ts'
 import type { Store } from '../../../../src/manager/store/index.ts'
 import { silentLogger } from '../../../../src/shared/base/logger.ts'
-import { service, storeWith, task, volume } from './world.ts'
+import { node, service, storeWith, task, volume } from './world.ts'
 
 const db = service('db')
 const pending = task(db, 1)
@@ -73,3 +73,34 @@ test('of two servers that wait together for one database on a file server, only 
     1,
   )
 })
+
+test('a task that is terminated between the decision and its entry claims no volume', async (t) => {
+  const store = await storeWith({ services: [db], tasks: [pending] })
+  const attempt = store.attempt.bind(store)
+  const afterChange: Store['attempt'] = async (...args) => {
+    await store.update((view) =>
+      view.update('task', { ...view.get('task', pending.id)!, desiredState: TaskState.SHUTDOWN }),
+    )
+    return attempt(...args)
+  }
+  t.mock.method(store, 'attempt', afterChange, { times: 1 })
+  await runScheduler(t, store)
+  assert.equal(
+    store.view((view) => view.count('volume')),
+    0,
+  )
+})
+
+for (const [what, facts, nodeId] of [
+  ['starts there, although the disk is nearly full', { description: { diskNearlyFull: true } }, 'a'],
+  ['starts nowhere, if that node is drained', { drained: true }, ''],
+] as const)
+  test(`a task whose data is on one node ${what}`, async (t) => {
+    const volumes = [volume('data@a', { db: [1] })]
+    const store = await storeWith({ nodes: [node('a', facts)], services: [db], tasks: [pending], volumes })
+    await runScheduler(t, store)
+    assert.equal(
+      store.view((view) => view.get('task', pending.id)?.nodeId),
+      nodeId,
+    )
+  })

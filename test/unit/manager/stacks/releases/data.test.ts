@@ -9,6 +9,8 @@ import { StartRestoreRequest, type StartedRestore } from '../../../../../proto/g
 import {
   ApiSettings,
   DataPlace,
+  Mount,
+  MountType,
   OperationPhase,
   PointGoal,
   PointResult,
@@ -20,7 +22,9 @@ import { ReleaseRequest } from '../../../../../proto/gen/releases.ts'
 import { CreateRunRequest } from '../../../../../proto/gen/runs.ts'
 import { StackActionRequest } from '../../../../../proto/gen/stops.ts'
 import { Run, RunMemory, type RunContext } from '../../../../../src/manager/stacks/releases/run.ts'
+import { removeRelease } from '../../../../../src/manager/stacks/releases/model/records.ts'
 import { awaitUpgrade } from '../../../../../src/manager/stacks/releases/running/upgrades.ts'
+import { withContainer } from '../../../../../src/manager/stacks/releases/model/specs.ts'
 import { abortOperation } from '../../../../../src/manager/volumes/operations.ts'
 import { writePointResult } from '../../../../../src/manager/volumes/points.ts'
 import { STACK_LABEL } from '../../../../../src/shared/base/stack-labels.ts'
@@ -412,6 +416,44 @@ test('a rollback with data does not use a point from after a migration that had 
   )
 })
 
+test('a rollback with data does not use a point from after a release whose record is gone', async () => {
+  const scene = await startShop()
+  await scene.deploy(version(2))
+  await scene.deploy(version(3))
+  await scene.write((view) => removeRelease(view, view.get('release', 'shop/2')!))
+  await assert.rejects(scene.begin(withData({ number: 1 })), /the releases after 1 are no longer kept/)
+})
+
+test('a rollback with data does not use a point from after another server that had none', async () => {
+  const scene = await startShop()
+  const db = { image: 'postgres:16.9' }
+  await scene.deploy(version(1, { db: { ...db, ...labelled('off')['db'] } }))
+  await scene.deploy(version(3, { db }))
+  await assert.rejects(scene.begin(withData({ number: 1 })), /release 2 may have changed shop_db without/)
+})
+
+test('a rollback with data does not leave a database without a point to code that has migrated at its start', async () => {
+  const scene = await startWithoutMigration()
+  const { services } = withoutMigration(2)
+  await scene.deploy({ name: 'shop', services: { ...services, db: { ...services['db'], ...labelled('off')['db'] } } })
+  await assert.rejects(scene.begin(WITH_DATA), /release 2 may have changed shop_db without/)
+})
+
+test('a rollback with data does not use a point from after a migration of files that had none', async () => {
+  const scene = await startShop()
+  await scene.deploy(version(2, { migrate: { labels: { 'essaim.restore-points': 'off' } } }))
+  await scene.deploy(version(3))
+  await assert.rejects(scene.begin(withData({ number: 1 })), /release 2 may have changed shop_files without/)
+})
+
+test('a rollback with data does not restore a database whose standby is another service of its stack', async () => {
+  const scene = await startShop()
+  const standby = { image: 'postgres:16', volume: 'shop_standby_{{.Task.Slot}}', replicas: 2 }
+  await scene.deploy(version(2))
+  await scene.deploy(version(2, { standby }))
+  await assert.rejects(scene.begin(withData({ number: 1 })), /shop_db has peers/)
+})
+
 test('a rollback with data is refused if it would restore nothing', async () => {
   const scene = await startShop()
   await scene.deploy(version(2))
@@ -751,6 +793,24 @@ test('the consent to leave another mount does not let the database start empty',
   assert.equal(scene.view.byName('service', 'shop_db')[0]?.data?.places[0]?.mayLeave, false)
 })
 
+test('a release whose new volume would hide the files of an old one needs consent', async () => {
+  const scene = await ReleaseScene.start(1, volumeWorkers())
+  await scene.deploy({ services: { web: { uploads: ['shop_files'] } } })
+  const request = toRequest({ services: { web: {} } })
+  assert.ok(request.target?.$case === 'desired')
+  const mounts = [
+    Mount.create({ type: MountType.VOLUME, source: 'shop_files', target: '/shop_files' }),
+    Mount.create({ type: MountType.VOLUME, source: 'shop_photos', target: '/shop_files/photos' }),
+  ]
+  const desired = request.target.value
+  const services = desired.services.map((entry) => ({ ...entry, spec: withContainer(entry.spec!, { mounts }) }))
+  const hiding = ReleaseRequest.create({ ...request, target: { $case: 'desired', value: { ...desired, services } } })
+  await assert.rejects(scene.ask(ControlService.createRelease, hiding), {
+    code: 'not-confirmed',
+    message: /shop_files\/photos/,
+  })
+})
+
 test('a release to an older version of a database needs consent', async () => {
   const scene = await startShop()
   await assert.rejects(scene.begin(version(1, { db: { image: 'postgres:15' } })), { code: 'not-confirmed' })
@@ -765,6 +825,16 @@ test('a rollback with data stops nothing before its data is staged, and exchange
   assert.equal(findRestore()?.done, true)
   await runUntil(scene, () => findRestore()?.phase === OperationPhase.STOPPING)
   assert.deepEqual(scene.listRunning(), [])
+})
+
+test('a rollback with data restores no volume if another one vanishes before the exchange', async () => {
+  const scene = await startShop()
+  await scene.deploy(version(2))
+  await scene.begin(WITH_DATA)
+  await runUntil(scene, () => volumeOf(scene, 'shop_db').operation?.phase === OperationPhase.STOPPING)
+  await scene.write((view) => view.remove('volume', volumeOf(scene, 'shop_files').id))
+  await runUntil(scene, () => volumeOf(scene, 'shop_db').operation === undefined)
+  assert.equal(volumeOf(scene, 'shop_db').epoch, 0)
 })
 
 test('a database gets another image only when its node is ready to take a point before that image starts', async () => {
