@@ -39,6 +39,8 @@ function createNode(t: TestContext, nodeId: string) {
     response: { renewals: [RENEWAL] } as DeepPartial<RenewResponse>,
     escapesFence: false,
     fenceError: undefined as Error | undefined,
+    /** How long the kernel needs to start a timer. */
+    fenceDelayMs: 0,
     snapshots: [] as string[],
     duringTransfer: async (): Promise<void> => undefined,
     /** The volumes for which the node has last asked for a lease. */
@@ -50,7 +52,10 @@ function createNode(t: TestContext, nodeId: string) {
     dataRootProbe: { unwritableMs: 0 },
     plane: {
       sandbox: () => ({}),
-      changeFences: async (changes: readonly FenceChange[]) => changes.map(() => facts.fenceError),
+      async changeFences(changes: readonly FenceChange[]) {
+        if (changes.some((change) => change.do === 'start')) clock.stall(facts.fenceDelayMs)
+        return changes.map(() => facts.fenceError)
+      },
     },
     peers: { call: async () => [null] },
     emit: () => undefined,
@@ -137,6 +142,7 @@ test('no container starts that a failover could not pause', async (t) => {
 const FENCES = [
   ['the kernel has the lease', {}, true],
   ['the kernel has refused the lease', { fenceError: new Error('refused by the kernel') }, false],
+  ['the timer of the kernel has started too late', { fenceDelayMs: LEASE_MS / 4 }, false],
   ['a running container cannot be paused', { escapesFence: true }, false],
 ] as const
 
@@ -196,6 +202,30 @@ test('the owner sends the last changes of a move only to a replica, and only whe
   await assert.rejects(flush({ lock: { operationId: 'earlier' } }), { code: 'volume-not-locked' })
   await assert.rejects(flush({ isMounted: true }), { code: 'volume-not-locked' })
   await assert.rejects(flush({}), /the pool was synced/)
+})
+
+test('an owner that cannot store its record sends no changes of a move', async (t) => {
+  const { session, renew } = createNode(t, 'a')
+  await renew()
+  t.mock.method(session.holdings, 'save', async () => undefined)
+  session.holdings.get('v')!.member.renewed({ ...RECORD, version: 8 }, LEASE_MS, 0)
+  await assert.rejects(session.sender.flush({ volumeId: 'v', lockedFor: '' }, 'b'), { code: 'not-a-copy' })
+})
+
+test('an owner no longer counts a replica as current if that does not confirm its snapshot', async (t) => {
+  const { session, renew } = createNode(t, 'a')
+  await renew()
+  const holding = session.holdings.get('v')!
+  holding.member.markSent('b', SNAPSHOT, 0)
+  await session.leases.askReplica('b', [holding])
+  assert.deepEqual(holding.member.reportAsOwner(0).lagsMs, {})
+})
+
+test('a response with an older record does not let a container start on the data of that time', async (t) => {
+  const node = createNode(t, 'a')
+  await node.renew()
+  await node.renew({ renewals: [{ ...RENEWAL, dataId: 'older', record: { ...RECORD, version: 6 } }] })
+  await assert.rejects(admit(node, 'older'), { code: 'no-lease' })
 })
 
 function offer({ session }: TestNode, senderId: string, snapshot = SNAPSHOT): Promise<void> {

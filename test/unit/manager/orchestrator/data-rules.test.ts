@@ -16,12 +16,13 @@ import {
 } from '../../../../proto/gen/objects.ts'
 import type { DeepPartial, Mount, Task } from '../../../../proto/gen/objects.ts'
 import { newTask } from '../../../../src/manager/orchestrator/index.ts'
+import { listReliefs, type BalanceOf } from '../../../../src/manager/orchestrator/optional-moves.ts'
 import { findDeparture } from '../../../../src/manager/task-rules/departure.ts'
 import { withChosenOrder } from '../../../../src/manager/task-rules/start-first.ts'
 import { findSupervision, needsFreshContainer } from '../../../../src/manager/task-rules/supervision.ts'
 import { seededRandom } from '../../../../src/shared/base/random.ts'
 import { STACK_LABEL } from '../../../../src/shared/base/stack-labels.ts'
-import { node, storeWith, task } from '../volumes/world.ts'
+import { node, service as plainService, storeWith, task } from '../volumes/world.ts'
 
 const { VOLUME, BIND } = MountType
 const PUBLISHED = { ports: [{ targetPort: 80, publishedPort: 8080 }] }
@@ -194,3 +195,27 @@ test('a container is given up for a fresh one only between failed starts, and on
   assert.equal(isGivenUp(TaskState.STARTING, ProcessPhase.STARTING, false), false)
   assert.equal(isGivenUp(TaskState.READY, ProcessPhase.DOWN, false), false)
 })
+
+const REPLICAS: readonly (readonly [string, DeepPartial<Task>, boolean])[] = [
+  ['runs', {}, true],
+  ['is stopped', { stop: {}, desiredState: TaskState.READY, status: { state: TaskState.READY } }, false],
+  ['is outdated', { specVersion: 7, spec: { forceUpdate: 1 } }, false],
+]
+
+for (const [state, fields, moves] of REPLICAS)
+  test(`a replica that ${state} is ${moves ? 'moved' : 'not moved'} from a node that is short of memory`, async () => {
+    const web = plainService('web', { sources: [] })
+    const store = await storeWith({ services: [web], tasks: [task(web, 1, { nodeId: 'a', ...fields })] })
+    const targets = store.view((view) => {
+      const footprint = { currentMemory: 20, peakMemory: 20 }
+      const balanceOf = ((each: Node) => ({
+        node: each,
+        tasks: new Map([...view.tasks({ nodeId: each.id })].map((own) => [own, footprint])),
+        capacity: 100,
+        headroom: 100,
+        available: each.id === 'a' ? 1 : 100,
+      })) as unknown as BalanceOf
+      return [...listReliefs(view, balanceOf(view.get('node', 'a')!)!, balanceOf, 0)].map(({ target }) => target.id)
+    })
+    assert.deepEqual(targets, moves ? ['b'] : [])
+  })

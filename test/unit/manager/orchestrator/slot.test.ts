@@ -95,6 +95,15 @@ const unplaceable = { nodeId: '', desiredState: READY, status: { error: 'no suit
 
 const cases: readonly Case[] = [
   {
+    name: 'a stopped task is not discarded because its predecessor has finished',
+    tasks: [
+      task('a', COMPLETE, { desiredState: SHUTDOWN, supervision: {}, ...runsOnce }),
+      task('b', READY, { desiredState: READY, stop: { id: 'stop' }, supervision: {}, predecessor: { taskId: 'a' } }),
+    ],
+    more: { stop: { order: { id: 'stop', isRestart: false }, isDue: true } },
+    steps: [],
+  },
+  {
     name: 'a replacement that may have started is not removed when the old task turns out to be fit',
     tasks: [task('a', RUNNING), task('b', TaskState.ASSIGNED, { predecessor: { taskId: 'a' }, ...newer })],
     steps: [],

@@ -30,6 +30,7 @@ import { writePointResult } from '../../../../../src/manager/volumes/points.ts'
 import { STACK_LABEL } from '../../../../../src/shared/base/stack-labels.ts'
 import { START_STOPPED } from '../../../../../src/shared/releases/choices.ts'
 import { UPGRADE_DATABASE } from '../../../../../src/shared/releases/database-upgrades.ts'
+import { listDataMounts } from '../../../../../src/shared/service-spec/data-mounts.ts'
 import {
   ReleaseScene,
   toRequest,
@@ -427,7 +428,8 @@ test('a rollback with data does not use a point from after a release whose recor
 test('a rollback with data does not use a point from after another server that had none', async () => {
   const scene = await startShop()
   const db = { image: 'postgres:16.9' }
-  await scene.deploy(version(1, { db: { ...db, ...labelled('off')['db'] } }))
+  await scene.update('shop_db', (spec) => withContainer(spec, db))
+  await scene.run(30_000)
   await scene.deploy(version(3, { db }))
   await assert.rejects(scene.begin(withData({ number: 1 })), /release 2 may have changed shop_db without/)
 })
@@ -452,6 +454,26 @@ test('a rollback with data does not restore a database whose standby is another 
   await scene.deploy(version(2))
   await scene.deploy(version(2, { standby }))
   await assert.rejects(scene.begin(withData({ number: 1 })), /shop_db has peers/)
+})
+
+test('a database keeps its newer server if a rollback with data restores only another of its volumes', async () => {
+  const db = { uploads: ['shop_dumps'] }
+  const scene = await startShop({ db })
+  await scene.deploy(version(2, { db: { ...db, image: 'postgres:16.9' } }))
+  await scene.deploy(await scene.accept(withData({ keep: ['shop_db'] }), 'split-volumes:shop_db'))
+  assert.deepEqual([volumeOf(scene, 'shop_dumps').epoch, scene.imageOf('shop_db')], [1, 'postgres:16.9'])
+})
+
+test('a database keeps its volume in a rollback with data to a release in which it had none', async () => {
+  const scene = await startShop({ db: { volume: '' } })
+  await scene.deploy(version(2))
+  await scene.deploy(WITH_DATA)
+  assert.equal(volumeOf(scene, 'shop_files').epoch, 1)
+  const mounts = listDataMounts(scene.view.byName('service', 'shop_db')[0]?.spec?.task)
+  assert.deepEqual(
+    mounts.map(({ source }) => source),
+    ['shop_db'],
+  )
 })
 
 test('a rollback with data is refused if it would restore nothing', async () => {
@@ -765,6 +787,10 @@ const UPGRADE_OBSTACLES: Readonly<Record<string, readonly [(scene: ReleaseScene)
       scene.update('shop_db', (spec) => ({ ...spec, mode: { mode: { $case: 'replicated', value: { replicas: 2 } } } })),
     /other servers as peers/,
   ],
+  'runs under cluster software': [
+    (scene) => scene.update('shop_db', (spec) => withContainer(spec, { args: ['patroni'] })),
+    /other servers as peers/,
+  ],
   'shares its volume with another stack': [
     (scene) => scene.deploy({ name: 'blog', services: { reader: { volume: 'shop_db' } } }),
     /a service of another stack/,
@@ -809,6 +835,13 @@ test('a release whose new volume would hide the files of an old one needs consen
     code: 'not-confirmed',
     message: /shop_files\/photos/,
   })
+})
+
+test('a renamed database that leaves its files needs consent, even if its new mount has another path', async () => {
+  const scene = await ReleaseScene.start(1, volumeWorkers())
+  await scene.deploy({ services: { db: { image: 'postgres:16', volume: 'shop_db' } } })
+  const renamed = { services: { pg: { image: 'postgres:16', uploads: ['shop_pg'] } } }
+  assert.match(JSON.stringify(await scene.plan(renamed)), /other-data:shop_pg/)
 })
 
 test('a release to an older version of a database needs consent', async () => {
