@@ -152,6 +152,23 @@ test('subvolumes that a stream adds under other names or inside each other do no
   assert.equal(fs.existsSync(pool.path('snapshots', volumeId)), false)
 })
 
+const IMPOSTORS: Readonly<Record<string, readonly StreamCommand[]>> = {
+  'is missing': [subvolume('other')],
+  'is a plain directory': [subvolume('other'), linkTo('..'), ['mkdir', { path: `link/${NEXT}` }]],
+  'is a link to an earlier one': [
+    subvolume('other'),
+    linkTo('..'),
+    ['symlink', { path: `link/${NEXT}`, pathLink: GOOD }],
+  ],
+}
+
+for (const [fault, commands] of Object.entries(IMPOSTORS))
+  test(`a stream is rejected if its snapshot ${fault}`, async () => {
+    const volumeId = await createReplica()
+    await assert.rejects(receive(volumeId, NEXT, commands), { code: 'bad-stream' })
+    assert.deepEqual(snapshots.list(volumeId), [GOOD])
+  })
+
 test('a volume with subvolumes and links that a container has made is deleted without following the links', async () => {
   const path = pool.path('data', 'nesting')
   await createSubvolume(path)

@@ -4,6 +4,7 @@ import { test, type TestContext } from 'node:test'
 import {
   Cluster,
   Node,
+  NodeAvailability,
   NodeState,
   RestartCondition,
   Service,
@@ -194,6 +195,21 @@ test('a stopped global replica keeps its container while its node is down, altho
   const nodes = [node('a', { state: NodeState.DOWN })]
   const { get } = await lead(t, { nodes, services: [changed], tasks: [stopped] })
   assert.equal(get('old')?.desiredState, READY)
+})
+
+test('a paused node keeps no global replica once a release has migrated beyond its stopped one', async (t) => {
+  const spec = { ...GLOBAL.spec, task: service('db', { sources: ['data', 'logs'] }).spec?.task }
+  const released = Service.create({ ...GLOBAL, spec, specVersion: 2, unverified: { specVersion: 2 } })
+  const stopped = onData(GLOBAL, {
+    ...SERVER,
+    slot: 0,
+    stop: { id: 'stop' },
+    desiredState: READY,
+    status: { state: READY },
+  })
+  const nodes = [Node.create({ ...node('a'), spec: { availability: NodeAvailability.PAUSE } })]
+  const { listWanted } = await lead(t, { nodes, services: [released], tasks: [stopped] })
+  assert.deepEqual(toIds(listWanted().filter(({ nodeId }) => nodeId === 'a')), [])
 })
 
 const REVIVALS: readonly (readonly [string, World, boolean])[] = [

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Mount, MountType, NodeState, Service, TaskState, type Task } from '../../../../proto/gen/objects.ts'
+import { createDatabaseHandlers } from '../../../../src/manager/volumes/database-calls.ts'
 import {
   describeLostData,
   keepExistingSharing,
@@ -282,4 +283,20 @@ test('a rollback may skip a volume as unsaved only if Redis writes to it without
   assert.equal(await isUnsaved(server('db', {}, { image: 'redis', args: ['--appendonly', 'yes'] })), false)
   assert.equal(await isUnsaved(server('db')), false)
   assert.equal(await isUnsaved(), false)
+})
+
+test('only the node that upgrades a database gets the plan with its secrets, or may call the upgrade needless', async () => {
+  const operation = { id: 'upgrade', nodeId: 'a', kind: { $case: 'upgrade', value: {} } } as const
+  const moving = { id: 'move', nodeId: 'a', kind: { $case: 'move', value: {} } } as const
+  const volumes = [volume('data@a', {}, { operation }), volume('logs@a', {}, { operation: moving })]
+  const handlers = createDatabaseHandlers(await storeWith({ volumes }))
+  for (const method of ['getUpgrade', 'skipUpgrade'] as const) {
+    const call = async (nodeId: string, volumeId: string) => {
+      const caller = { kind: 'node', nodeId, role: 'worker', address: '' }
+      return await handlers[method]({ volumeId }, { caller, signal: new AbortController().signal } as never)
+    }
+    await assert.rejects(call('b', 'data@a'), { code: 'no-permit' })
+    await assert.rejects(call('a', 'logs@a'), { code: 'no-permit' })
+    await call('a', 'data@a')
+  }
 })

@@ -67,3 +67,16 @@ test('a release that will start the service ends the wait, and a release of othe
     assert.equal(waits(), !endsStop)
   }
 })
+
+for (const [what, endedAtMs, name] of [
+  ['has ended', 1, 'db'],
+  ['starts another service', 0, 'web'],
+] as const)
+  test(`a failover still waits after a release that ${what}`, async () => {
+    const { store, waits } = await createWorld([toService('db', STOPPED)])
+    await store.update((view) => {
+      view.create('release', Release.create({ id: 'shop/1', stack: 'shop', number: 1, endedAtMs }))
+      view.create('releaseContent', ReleaseContent.create({ id: 'shop/1', services: [{ name, endsStop: true }] }))
+    })
+    assert(waits())
+  })

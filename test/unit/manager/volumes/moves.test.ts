@@ -11,6 +11,7 @@ import {
   type Service,
   type Task,
   type VolumeOperation,
+  type Volume,
 } from '../../../../proto/gen/objects.ts'
 import { systemRandom } from '../../../../src/shared/base/ids.ts'
 import { silentLogger } from '../../../../src/shared/base/logger.ts'
@@ -25,6 +26,7 @@ import { groupOf, needsMove, planMove, startMove } from '../../../../src/manager
 import { decidePhase } from '../../../../src/manager/volumes/phases.ts'
 import { formatStatus } from '../../../../src/manager/volumes/status.ts'
 import { eventually } from '../../../kit/cluster.ts'
+import { ManualClock } from '../../../kit/manual-clock.ts'
 import { node, service, storeWith, task, volume, type World } from './world.ts'
 
 const db = service('db')
@@ -300,6 +302,35 @@ test('a volume is needed by a service that mounts its name and has had no task, 
   await areNeeded('data@a')
   await store.update((view) => view.remove('service', 'db'))
   await areNeeded('')
+})
+
+/** Returns the volume as the leader's loop leaves it. */
+async function reconcile(data: Volume, user: Service): Promise<Volume | undefined> {
+  const clock = new ManualClock()
+  const store = await storeWith({ clock, services: [user], volumes: [data] })
+  const loop = new VolumeLoop({ store, clock, random: systemRandom, logger: silentLogger })
+  await loop.start()
+  await clock.advance(1_000)
+  await loop.stop()
+  return store.view((view) => view.get('volume', data.id))
+}
+
+test("the loop records the constraints of a volume's service, and drops the order of a release that is gone", async () => {
+  const constraints = ['node.hostname!=c']
+  const ordered = volume('data@a', { db: [1] }, { pointOrder: { releaseId: 'gone' } })
+  const data = await reconcile(ordered, service('db', { constraints }))
+  assert.deepEqual([data?.origin?.constraints, data?.pointOrder], [constraints, undefined])
+})
+
+test('the loop leaves a move alone while its node copies', async () => {
+  const operation = {
+    id: 'move',
+    nodeId: 'b',
+    phase: OperationPhase.PREPARING,
+    kind: { $case: 'move', value: {} },
+  } as const
+  const data = await reconcile(volume('data@a', { db: [1] }, { operation }), service('db'))
+  assert.equal(data?.operation?.phase, operation.phase)
 })
 
 test('a node is not told to delete its copy of a volume that a recovered store knows only as a local one', () => {

@@ -476,6 +476,28 @@ test('a database keeps its volume in a rollback with data to a release in which 
   )
 })
 
+const REDIS = { db: { image: 'redis:7.2' } }
+const NEWER_REDIS = { db: { image: 'redis:7.4' } }
+
+test('a rollback with data keeps the files of Redis if their point was taken while it ran', async () => {
+  const scene = await startShop(REDIS)
+  await scene.deploy(version(2, REDIS))
+  await scene.deploy(WITH_DATA)
+  assert.deepEqual(
+    ['shop_db', 'shop_files'].map((name) => volumeOf(scene, name).epoch),
+    [0, 1],
+  )
+})
+
+test('a rollback with data restores the files that Redis has saved at a stop, and so does its undoing', async () => {
+  const scene = await startShop(REDIS)
+  await scene.deploy(version(1, NEWER_REDIS))
+  await scene.deploy(WITH_DATA)
+  assert.equal(volumeOf(scene, 'shop_db').epoch, 1)
+  await scene.deploy(withData({ number: 2 }))
+  assert.equal(volumeOf(scene, 'shop_db').epoch, 2)
+})
+
 test('a rollback with data is refused if it would restore nothing', async () => {
   const scene = await startShop()
   await scene.deploy(version(2))
