@@ -3,6 +3,7 @@
  * when the reader is slow.
  */
 import { basename, dirname } from 'node:path'
+import { setTimeout as delay } from 'node:timers/promises'
 import { bestEffort } from '../../shared/base/best-effort.ts'
 import { watchDirectory } from '../../shared/base/directory-watch.ts'
 import { closeAll, openLogFile, type LogFile } from './files.ts'
@@ -25,6 +26,12 @@ const MAX_OPEN_FILES = 64
 
 /** A file begins with the time of its first line, so these bytes change if it is truncated and written again. */
 const HEAD_BYTES = 29
+
+/**
+ * The pause after reading to the end of a log. Without it, each line of a busy log would cost its own reads, and its
+ * own message to the reader. A line that follows a silence is not delayed.
+ */
+const PAUSE_MS = 10
 
 /** No file has this inode number. */
 const NO_INODE = 0
@@ -192,6 +199,7 @@ export class LogFollower {
         if (this.#files.length <= (file ? 1 : 0)) return
         continue
       }
+      await delay(PAUSE_MS)
       await this.#nextChange()
     }
   }
