@@ -29,6 +29,9 @@ function createNode(t: TestContext) {
   const containers: Container[] = []
   /** The process ids of containers, by their names. */
   const processes = new Map<string, readonly number[]>()
+  /** The options of volumes, by their names. Other volumes bind `data`. */
+  const volumes = new Map<string, object>()
+  const optionsOf = (name: string): object => volumes.get(name) ?? { device: data, o: 'bind' }
   const guard = new DatabaseGuard({
     containerIndex: { all: () => containers },
     cgroups: { processes: (cgroup: string) => processes.get(basename(cgroup)) ?? [] },
@@ -36,7 +39,7 @@ function createNode(t: TestContext) {
       clock: new ManualClock(),
       images: { resolve: () => ({ config: {} }) },
       snapshots: { prepareRootfs: async () => ({ merged: root }) },
-      volumes: { inspect: () => ({ Driver: 'local', Labels: {}, Options: { device: data, o: 'bind' } }) },
+      volumes: { inspect: (name: string) => ({ Driver: 'local', Labels: {}, Options: optionsOf(name) }) },
     },
   } as never)
   const create = (name: string, { command = 'postgres', mount }: Sketch = {}): Container => {
@@ -56,7 +59,7 @@ function createNode(t: TestContext) {
     using _admitted = await guard.admit(container, [])
     return Object.assign(container, { running: true })
   }
-  return { root, data, processes, guard, create, start }
+  return { root, data, processes, volumes, guard, create, start }
 }
 
 test('a second server starts only after the first has stopped', async (t) => {
@@ -87,6 +90,27 @@ test('a second server is recognised through a link, through the device of a volu
   await assert.rejects(start('linked', { mount: { source: link } }), IN_USE)
   await assert.rejects(start('bound', { mount: { kind: 'volume', name: 'bound', source: root } }), IN_USE)
   await assert.rejects(start('configured', { mount: { destination: '/srv' } }), IN_USE)
+})
+
+test('two volumes of one NFS share have the same files, and those of another server or subpath do not', async (t) => {
+  const { root, volumes, start } = createNode(t)
+  const startOnShare = (name: string, address: string, subpath?: string): Promise<Container> => {
+    const source = join(root, name)
+    mkdirSync(source)
+    volumes.set(name, { type: 'nfs', device: ':/export', o: `addr=${address},rw` })
+    return start(name, { mount: { kind: 'volume', name, source, subpath } })
+  }
+  await startOnShare('first', '10.0.0.1', 'a')
+  await assert.rejects(startOnShare('second', '10.0.0.1', 'a'), IN_USE)
+  await startOnShare('elsewhere', '10.0.0.2', 'a')
+  await startOnShare('beside', '10.0.0.1', 'b')
+})
+
+test('a second server is recognised through the subpath of a volume', async (t) => {
+  const { root, volumes, start } = createNode(t)
+  volumes.set('parent', { device: root, o: 'bind' })
+  await start('first')
+  await assert.rejects(start('second', { mount: { kind: 'volume', name: 'parent', subpath: 'data' } }), IN_USE)
 })
 
 test('a server that was started by hand keeps a second one away while its process exists', async (t) => {
