@@ -114,7 +114,8 @@ async function checkEndpoints(world: World, { services, running, nodes }: View):
     const responses = await world.setting.network.runOutside(['curl', '-sS', '--fail-early', '--max-time', '3', url])
     checkResponses(responses, live, calls, `the published port of ${machine.name}`)
     const node = nodes.find((each) => nameOf(each) === machine.name)
-    const container = running.find(({ NodeID }) => NodeID === node?.ID)?.Status.ContainerStatus?.ContainerID
+    const client = running.find((task) => task.NodeID === node?.ID && services.some(({ ID }) => ID === task.ServiceID))
+    const container = client?.Status.ContainerStatus?.ContainerID
     if (container === undefined) return
     const script = `nslookup -type=a tasks.$0.; for _ in $(busybox seq $1); do busybox timeout 3 wget -qO- $0; done`
     const seen = await machine.docker('exec', container, 'sh', '-ec', script, WEB.name, String(calls))
@@ -141,6 +142,7 @@ async function checkAll(world: World): Promise<void> {
   await world.data.observe(manager)
   await world.onEach(checkOwners)
   await checkEndpoints(world, view)
+  await world.soak?.gallery.check(view)
   const inventory = await inventoryOf(manager, world.machines)
   world.inventory.expect()(inventory)
   const leader = view.nodes.find(({ ManagerStatus }) => ManagerStatus?.Leader === true)

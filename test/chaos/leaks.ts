@@ -51,7 +51,8 @@ export async function footprintOf(machine: Machine, machines: readonly Machine[]
   return { kernel: Object.fromEntries(kernel), essaimd: usageOf(machine, DAEMON), manager: usageOf(machine, MANAGER) }
 }
 
-function usageOf(machine: Machine, program: RegExp): Usage {
+/** Returns the open files and the anonymous memory of a program, or zeros if it does not run. */
+export function usageOf(machine: Machine, program: RegExp): Usage {
   const [pid] = machine.processes(program)
   if (pid === undefined) return { descriptors: 0, megabytes: 0 }
   const kilobytes = Number(/^RssAnon:\s+(\d+)/m.exec(readProc(pid, 'status'))?.[1])

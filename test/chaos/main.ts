@@ -2,7 +2,7 @@
  * `npm run chaos`: a real cluster under random faults and changes. See docs/design/testing.md.
  *
  *     npm run chaos -- [--minutes 10] [--seed 1] [--managers 5] [--workers 10] [--recovery-seconds 240]
- *                      [--faults A,B] [--operations A,B] [--plant BUG] [--driver replicated]
+ *                      [--faults A,B] [--operations A,B] [--plant BUG] [--driver replicated] [--soak]
  *
  * The seed decides faults and operations, but not how the machine schedules them: a finding may need several runs.
  * After a finding, the status is 1, and the logs are kept in ESSAIM_TEST_LOGS or a temporary directory.
@@ -23,8 +23,9 @@ import { watch } from './checks.ts'
 import { DRIVERS, type DriverName } from './data.ts'
 import { OWNER_FAULTS } from './faults.ts'
 import { Machine } from './machine.ts'
-import { OPERATIONS } from './operations.ts'
-import { FAULT_NAMES, formCluster, runRounds } from './rounds.ts'
+import { OPERATIONS, type Operation } from './operations.ts'
+import { FAULT_NAMES, formCluster, LOST_QUORUM, runRounds } from './rounds.ts'
+import { LOWER_LIMITS, Soak, SOAK_DISK_SIZE, SOAK_OPERATIONS } from './soak/index.ts'
 import { WEB, World } from './world.ts'
 
 const { values: options } = parseArgs({
@@ -35,9 +36,10 @@ const { values: options } = parseArgs({
     workers: { type: 'string', default: '10' },
     'recovery-seconds': { type: 'string', default: '240' },
     faults: { type: 'string', default: '' },
-    operations: { type: 'string', default: Object.keys(OPERATIONS).join() },
+    operations: { type: 'string', default: '' },
     plant: { type: 'string', default: '' },
     driver: { type: 'string', default: 'local' },
+    soak: { type: 'boolean', default: false },
   },
 })
 
@@ -52,14 +54,24 @@ function numberOf(flag: keyof typeof options, least: number): number {
   return Number(options[flag])
 }
 
+function chooseFaults(): readonly string[] {
+  if (options.faults !== '') return listOf('faults', FAULT_NAMES)
+  const possible = FAULT_NAMES.filter((name) => options.driver === 'replicated' || !(name in OWNER_FAULTS))
+  // The loss of the quorum restarts every manager, and the soak test needs one that grows old.
+  return options.soak ? possible.filter((name) => name !== LOST_QUORUM) : possible
+}
+
+function chooseOperations(): readonly Operation[] {
+  const possible = { ...OPERATIONS, ...(options.soak ? SOAK_OPERATIONS : {}) }
+  if (options.operations === '') return Object.values(possible)
+  return listOf('operations', Object.keys(possible)).flatMap((name) => possible[name] ?? [])
+}
+
 const plan = {
   seed: numberOf('seed', 0),
   minutes: numberOf('minutes', 0.1),
-  faults:
-    options.faults === ''
-      ? FAULT_NAMES.filter((name) => options.driver === 'replicated' || !(name in OWNER_FAULTS))
-      : listOf('faults', FAULT_NAMES),
-  operations: listOf('operations', Object.keys(OPERATIONS)),
+  faults: chooseFaults(),
+  operations: chooseOperations(),
 }
 
 /**
@@ -82,9 +94,10 @@ async function startMachines(stack: AsyncDisposableStack): Promise<World> {
   const image = stack.adopt(await writeDemoRootfs(), ({ directory }) => rmSync(directory, { recursive: true }))
   // A build of its own, so that work in the checkout can go on during a long run.
   const product = join(network.options.stateDir, 'product')
-  buildEdited(product, bugs)
+  buildEdited(product, options.soak ? [...bugs, ...LOWER_LIMITS] : bugs)
+  const diskSize = options.soak ? SOAK_DISK_SIZE : DRIVERS[driver].diskSize
   const install = async (name: string, number: number): Promise<Machine> => {
-    const machine = new Machine(network, await network.addHost(name, 10 + number), product, DRIVERS[driver].diskSize)
+    const machine = new Machine(network, await network.addHost(name, 10 + number), product, diskSize)
     await machine.install()
     stack.defer(() => machine.disk.resume())
     await machine.installClock()
@@ -125,8 +138,11 @@ async function main(): Promise<number> {
   const over = new AbortController()
   try {
     await formCluster(world)
+    if (options.soak) world.soak = new Soak(world, world.machine('node1'))
+    await world.soak?.begin()
     const course = Promise.race([runRounds(world, plan), interrupted()]).finally(() => over.abort())
-    const [rounds] = await Promise.all([course, watch(world, over.signal), keepCalling(world, over.signal)])
+    const uploads = world.soak?.gallery.keepUploading(over.signal)
+    const [rounds] = await Promise.all([course, watch(world, over.signal), keepCalling(world, over.signal), uploads])
     assertNoFaults(readFaultLines(world.machines.flatMap(({ logFiles }) => logFiles)))
     world.say(`passed: ${rounds} rounds, seed ${plan.seed}`)
     return 0

@@ -130,7 +130,8 @@ function claimWorker({ world, random }: User): Machine | undefined {
 const changeRole: Operation = async (user) => {
   const { world, random, manager } = user
   const isDemotion = world.managers.length > world.setting.managerCount
-  const machine = isDemotion ? pick(random, world.managers) : claimWorker(user)
+  const demotable = world.managers.filter((machine) => machine !== world.soak?.elder)
+  const machine = isDemotion ? pick(random, demotable) : claimWorker(user)
   if (machine) await setRole(world, manager, machine, isDemotion ? 'demote' : 'promote')
 }
 

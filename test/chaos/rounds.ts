@@ -9,7 +9,7 @@ import { OWNER_FAULTS, PASSING_FAULTS, SINGLE_FAULTS } from './faults.ts'
 import { checkFootprints, footprintOf, type Footprint } from './leaks.ts'
 import { ABSENT } from './ledger.ts'
 import { MANAGER, signal, type Machine } from './machine.ts'
-import { createService, importImage, OPERATIONS, remove } from './operations.ts'
+import { createService, importImage, remove, type Operation } from './operations.ts'
 import { join } from './operator.ts'
 import { containersOf, inventoryOf, namesIn, viewFrom } from './view.ts'
 import { deck, IMAGE, pick, WEB, type World } from './world.ts'
@@ -22,14 +22,14 @@ const MOST_ELECTIONS = 4
 
 const FAULTS = { ...PASSING_FAULTS, ...SINGLE_FAULTS, ...OWNER_FAULTS }
 /** This fault takes a whole round. */
-const LOST_QUORUM = 'force-new-cluster'
+export const LOST_QUORUM = 'force-new-cluster'
 export const FAULT_NAMES = [...Object.keys(FAULTS), LOST_QUORUM]
 
 export interface Plan {
   readonly seed: number
   readonly minutes: number
   readonly faults: readonly string[]
-  readonly operations: readonly string[]
+  readonly operations: readonly Operation[]
 }
 
 export async function formCluster(world: World): Promise<void> {
@@ -66,7 +66,9 @@ export async function runRounds(world: World, plan: Plan): Promise<number> {
       const isTogether = !drawn.includes(LOST_QUORUM) && drawn.some((name) => name in PASSING_FAULTS)
       for (const names of isTogether ? [drawn] : drawn.map((name) => [name]))
         await (names.includes(LOST_QUORUM) ? forceNewCluster(world) : disturb(world, fork(random), names, changes))
-    } while (performance.now() < endMs && round % ROUNDS_BETWEEN_LEAK_CHECKS !== 0)
+      await world.soak?.measure()
+    } while (performance.now() < endMs && !isLeakCheckDue(world, round))
+    await world.soak?.end()
     await removeServices(world)
     await soon(world, () => checkFootprints(world.machines, before))
     world.say('nothing has leaked')
@@ -79,6 +81,10 @@ export async function runRounds(world: World, plan: Plan): Promise<number> {
   return round
 }
 
+/** The check removes all services. So a soak test, whose application must grow old, has it only at its end. */
+const isLeakCheckDue = (world: World, round: number): boolean =>
+  world.soak === undefined && round % ROUNDS_BETWEEN_LEAK_CHECKS === 0
+
 /** Gives a concurrent activity its own numbers, so that its timing does not change those of the others. */
 const fork = (random: Random): Random => seededRandom(random.below(2 ** 32))
 
@@ -86,14 +92,14 @@ async function disturb(
   world: World,
   random: Random,
   faults: readonly string[],
-  operations: ReadonlySet<string>,
+  operations: ReadonlySet<Operation>,
 ): Promise<void> {
   const struck = new Set<Machine>()
   const strikes = faults.map((name) => strike(world, fork(random), name, claimVictim(world, random, name, struck)))
-  const changes = [...operations].map(async (name) => {
+  const changes = [...operations].map(async (operation) => {
     const user = { world, random: fork(random), manager: pick(random, world.managers) }
     await delay(random.below(LONGEST_FAULT_MS / 2))
-    await OPERATIONS[name]?.(user)
+    await operation(user)
   })
   await Promise.all([...strikes, ...changes])
   const endedMs = performance.now()
@@ -110,8 +116,8 @@ function claimVictim(world: World, random: Random, fault: string, struck: Set<Ma
   }
   const anyone = fault.endsWith('-manager') ? world.managers : world.machines
   const group = pick(random, [[world.machine(world.settled.leader)], world.managers, anyone, anyone])
-  const free = group.filter((machine) => !struck.has(machine))
-  const victim = pick(random, free.length > 0 ? free : anyone.filter((machine) => !struck.has(machine)))
+  const isFree = (machine: Machine): boolean => !struck.has(machine) && world.soak?.mayStrike(machine, fault) !== false
+  const victim = pick(random, (group.some(isFree) ? group : anyone).filter(isFree))
   struck.add(victim)
   return victim
 }
@@ -168,10 +174,12 @@ async function createServices(world: World): Promise<void> {
     await manager.get(`/services/${DATA.name}`)
   })
   await soon(world, async () => world.stack.create(await world.responding()))
+  await world.soak?.gallery.up(await world.responding())
   await recovered(world)
 }
 
 async function removeServices(world: World): Promise<void> {
+  await world.soak?.gallery.remove(await world.responding())
   await soon(world, async () => {
     const manager = await world.responding()
     for (const name of namesIn((await viewFrom(manager)).facts, 'service'))

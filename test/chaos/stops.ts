@@ -1,7 +1,6 @@
 /** A stack that users stop and start. After a stop, none of its containers may run until the next start. */
 import assert from 'node:assert/strict'
-import { join } from 'node:path'
-import { PRODUCT, runCommand, type CommandResult } from '../kit/cluster.ts'
+import type { CommandResult } from '../kit/cluster.ts'
 import type { Machine } from './machine.ts'
 import { containersOf } from './view.ts'
 import type { World } from './world.ts'
@@ -66,13 +65,7 @@ export class StoppedStack {
     this.checks += 1
   }
 
-  async #run(manager: Machine, args: readonly string[], input = ''): Promise<Pick<CommandResult, 'status' | 'stderr'>> {
-    const options = { env: { DOCKER_HOST: `unix://${manager.socket}` }, input, timeoutMs: COMMAND_TIMEOUT_MS }
-    const { status, stderr } = await runCommand(join(PRODUCT, 'bin/essaim'), ['stack', ...args, STACK], options).catch(
-      (error: unknown) => ({ status: 1, stderr: String(error) }),
-    )
-    const outcome = status === 0 ? '' : ` (failed: ${stderr.trim().replaceAll('\n', ' ').slice(0, 160)})`
-    this.#world.say(`  ${manager.name}$ essaim stack ${args.join(' ')} ${STACK}${outcome}`)
-    return { status, stderr }
+  #run(manager: Machine, args: readonly string[], input = ''): Promise<CommandResult> {
+    return this.#world.essaim(manager, ['stack', ...args, STACK], { input, timeoutMs: COMMAND_TIMEOUT_MS })
   }
 }

@@ -40,13 +40,19 @@ export type Task = ListedTask & { readonly ServiceID: string; readonly Stopped?:
 
 export interface View {
   readonly nodes: readonly ListedNode[]
+  /** Without `galleryServices`. */
   readonly services: readonly ListedService[]
+  /** Releases change these, so they have their own checks, and are not among the facts. */
+  readonly galleryServices: readonly ListedService[]
   readonly tasks: readonly Task[]
   /** The tasks whose state and desired state are running. */
   readonly running: readonly Task[]
   readonly isRotating: boolean
   readonly facts: Facts
 }
+
+/** The stack of the soak test. */
+export const GALLERY = 'gallery'
 
 export const TASK_LABEL = 'com.docker.swarm.task.id'
 
@@ -62,20 +68,22 @@ export const containersOf = (machine: Machine): Promise<readonly ListedContainer
 export async function viewFrom(manager: Machine): Promise<View> {
   type Named = readonly { readonly Spec: { readonly Name: string } }[]
   const nodes = await manager.get<readonly ListedNode[]>('/nodes')
-  const [services, tasks, secrets, configs, swarm] = await Promise.all([
+  const [allServices, tasks, secrets, configs, swarm] = await Promise.all([
     manager.get<readonly ListedService[]>('/services'),
     manager.get<readonly Task[]>('/tasks'),
     manager.get<Named>('/secrets'),
     manager.get<Named>('/configs'),
     manager.get<Swarm>('/swarm'),
   ])
+  const galleryServices = allServices.filter(({ Spec }) => Spec.Name.startsWith(`${GALLERY}_`))
+  const services = allServices.filter((service) => !galleryServices.includes(service))
   const facts = new Map([['autolock', String(swarm.Spec.EncryptionConfig.AutoLockManagers)]])
   for (const { Spec } of services) facts.set(`service ${Spec.Name}`, String(Spec.Mode.Replicated?.Replicas))
   for (const { Spec } of secrets) facts.set(`secret ${Spec.Name}`, PRESENT)
   for (const { Spec } of configs) facts.set(`config ${Spec.Name}`, PRESENT)
   for (const node of nodes) if (node.Spec.Role === 'manager') facts.set(`manager ${nameOf(node)}`, PRESENT)
   const running = tasks.filter(({ DesiredState, Status }) => DesiredState === 'running' && Status.State === 'running')
-  return { nodes, services, tasks, running, isRotating: swarm.RootRotationInProgress, facts }
+  return { nodes, services, galleryServices, tasks, running, isRotating: swarm.RootRotationInProgress, facts }
 }
 
 /**
@@ -84,7 +92,8 @@ export async function viewFrom(manager: Machine): Promise<View> {
  */
 export async function inventoryOf(manager: Machine, machines: readonly Machine[]): Promise<Facts> {
   const networks = await manager.get<readonly { readonly Name: string; readonly Scope: string }[]>('/networks')
-  const keys = networks.filter(({ Scope }) => Scope === 'swarm').map(({ Name }) => `network ${Name}`)
+  const overlays = networks.filter(({ Name, Scope }) => Scope === 'swarm' && !Name.startsWith(`${GALLERY}_`))
+  const keys = overlays.map(({ Name }) => `network ${Name}`)
   for (const machine of machines) {
     const images = await machine.get<readonly { readonly RepoTags: readonly string[] | null }[]>('/images/json')
     const tags = images.flatMap(({ RepoTags }) => RepoTags ?? [])

@@ -1,11 +1,14 @@
 /** The cluster under test, and what its users know about it. */
 import assert from 'node:assert/strict'
+import { join } from 'node:path'
 import type { HostNetwork } from '../../deploy/hosts/index.ts'
 import type { Random } from '../../src/shared/base/random.ts'
+import { runCommand, type CommandResult } from '../kit/cluster.ts'
 import { DataLedger, type DriverName } from './data.ts'
 import { StoppedStack } from './stops.ts'
 import { Ledger, type Facts } from './ledger.ts'
 import type { Machine } from './machine.ts'
+import type { Soak } from './soak/index.ts'
 import { namesIn, swarmInfo } from './view.ts'
 
 export const IMAGE = 'chaos:1'
@@ -36,6 +39,8 @@ export class World {
   readonly inventory = new Ledger()
   readonly data: DataLedger
   readonly stack = new StoppedStack(this, WEB.network)
+  /** Set in a soak test. */
+  soak: Soak | undefined
   /** `IMAGE` with its digest. Its tag is not enough while the only machine that has the tag is down or a worker. */
   pinnedImage = ''
   /** Unlock keys that managers have shown, the newest first. */
@@ -87,10 +92,27 @@ export class World {
 
   /** Runs and prints a command. Resolves with true if it succeeded. */
   async command(machine: Machine, ...args: readonly string[]): Promise<boolean> {
-    const { status, stderr } = await machine.tryDocker(...args)
-    const outcome = status === 0 ? '' : ` (failed: ${stderr.trim().replaceAll('\n', ' ').slice(0, 160)})`
-    this.say(`  ${machine.name}$ docker ${args.join(' ').slice(0, 90)}${outcome}`)
-    return status === 0
+    const result = await machine.tryDocker(...args)
+    this.#sayResult(machine, ['docker', ...args], result)
+    return result.status === 0
+  }
+
+  /** Runs and prints a command of `essaim`. Does not reject for a non-zero status. */
+  async essaim(
+    machine: Machine,
+    args: readonly string[],
+    options: { readonly input?: string; readonly timeoutMs?: number } = {},
+  ): Promise<CommandResult> {
+    const env = { DOCKER_HOST: `unix://${machine.socket}` }
+    const result = await runCommand(join(machine.product, 'bin/essaim'), args, { ...options, env })
+    this.#sayResult(machine, ['essaim', ...args], result)
+    return result
+  }
+
+  #sayResult(machine: Machine, command: readonly string[], { status, stderr }: CommandResult): void {
+    // The reason of a failure comes last.
+    const outcome = status === 0 ? '' : ` (failed: ${stderr.trim().replaceAll('\n', ' ').slice(-240)})`
+    this.say(`  ${machine.name}$ ${command.join(' ').slice(0, 100)}${outcome}`)
   }
 
   /** Returns a manager that has a leader. @throws if there is none, with the state of each machine */

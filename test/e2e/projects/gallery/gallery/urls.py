@@ -1,3 +1,5 @@
+import os
+
 from django.http import FileResponse, HttpResponse
 from django.urls import path
 
@@ -10,9 +12,20 @@ def home(request):
     return HttpResponse(version.NAME)
 
 
+def sync(path):
+    descriptor = os.open(path, os.O_RDONLY)
+    try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)
+
+
 def upload(request):
     version.on_request()
     photo = Photo.objects.create(file=request.FILES["photo"])
+    # Django does not sync an upload, so a power cut could lose it after the response.
+    sync(photo.file.path)
+    sync(os.path.dirname(photo.file.path))
     tasks.measure.delay(photo.pk)
     return HttpResponse(str(photo.pk))
 
