@@ -37,6 +37,15 @@ function isUntouched({ slot, tasks }: SettledSlot): boolean {
   return tasks.length === slot.tasks.length && tasks.every((task, index) => task === slot.tasks[index])
 }
 
+/** A task records the order with which it has begun, and the assertion of invariant 4 trusts that record. */
+function beginsInServicesOrder({ slot, tasks }: SettledSlot): boolean {
+  // The task that takes the place of a displaced one continues its succession.
+  const continues = (task: Task): boolean =>
+    tasks.some((other) => other.isDisplaced === true && other.predecessor === task.predecessor)
+  const created = tasks.slice(slot.tasks.length).filter((task) => !continues(task))
+  return created.every(({ predecessor }) => predecessor === undefined || predecessor.overlaps === slot.startFirst)
+}
+
 function waitsForSuccessor({ slot, tasks }: SettledSlot): boolean {
   const [old, successor] = slot.tasks
   if (old === undefined || !isServing(old) || tasks[0] === undefined || isWanted(tasks[0])) return true
@@ -127,6 +136,7 @@ function countsAgainstLimit({ slot, tasks, decision }: SettledSlot): boolean {
 
 /** Each function returns true if its invariant holds, or does not apply. */
 export const INVARIANTS: readonly (readonly [string, (settled: SettledSlot) => boolean])[] = [
+  ["4: a replacement begins in its service's order", beginsInServicesOrder],
   ['6: a serving task stays until its successor can take over', waitsForSuccessor],
   ['7: a serving task that must leave waits for its turn, and no longer', waitsForTurn],
   ['8: a running task that may stay is left alone', keepsFitTask],
