@@ -418,8 +418,10 @@ function checkClient(from, to) {
 }
 
 function checkCore(from, to) {
+  if (findPart(from) !== 'core') return []
   const feature = findPart(to)
-  if (findPart(from) !== 'core' || !(feature in FEATURES) || FEATURE_IMPORTS[from]?.includes(to)) return []
+  if (feature === 'composition') return [`The core may not import src/${to}, which may import any feature.`]
+  if (!(feature in FEATURES) || FEATURE_IMPORTS[from]?.includes(to)) return []
   return [`The core may not import the feature "${feature}". See "Imports" in ARCHITECTURE.md.`]
 }
 

@@ -78,6 +78,15 @@ test('ESLint reports a new import of a feature by the core, also in a file that 
   assert.equal(await listMessages('manager/task-rules/grants.ts', text), '')
 })
 
+test('ESLint reports an import of a composing file by the core, because that file could pass a feature on', async () => {
+  for (const [file, specifier] of [
+    ['manager/scheduler/new.ts', '../manager.ts'],
+    ['manager/control/new.ts', './index.ts'],
+    ['worker/tasks/new.ts', '../index.ts'],
+  ] as const)
+    assert.match(await listMessages(file, `import '${specifier}'\n`), /may import any feature/, file)
+})
+
 test('ESLint reports an exception that is no longer needed', async () => {
   assert.match(await listMessages('manager/task-rules/grants.ts', 'export {}\n'), /Remove it from FEATURE_IMPORTS/)
 })

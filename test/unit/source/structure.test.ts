@@ -95,6 +95,10 @@ test('ARCHITECTURE.md names each place where the core imports a feature, and no 
   }
 })
 
+test("the list of the core's imports of features only shrinks", () => {
+  assert.equal(Object.values(FEATURE_IMPORTS).flat().length, 34, 'lower this number with the list, and never raise it')
+})
+
 test('ARCHITECTURE.md names no path that is gone', () => {
   const paths = listPaths(PAGE).filter((path) => TOP_DIRECTORIES.some((top) => path.startsWith(`${top}/`)))
   assert.ok(paths.length > 100)
