@@ -70,7 +70,7 @@ export interface VolumeRecord {
   readonly revivedAs?: string
 }
 
-/** Version 0.2.0 would restore the large files of an incremental point as zeros. It ignores a record without a name. */
+/** Version 0.6.0 has written the record of an incremental point in the second form. It reads both. */
 type StoredRecord = VolumeRecord | { readonly incremental: VolumeRecord }
 
 /** A record with the directory in which it is now. */
@@ -202,8 +202,7 @@ export class VolumeDirectories {
   }
 
   write({ directory, ...record }: PlacedRecord): Promise<void> {
-    const stored: StoredRecord = record.point?.increment ? { incremental: record } : record
-    return writeDurably(recordPathOf(directory), JSON.stringify(stored))
+    return writeDurably(recordPathOf(directory), JSON.stringify(record))
   }
 
   /**

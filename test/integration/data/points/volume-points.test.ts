@@ -427,12 +427,14 @@ test('the volumes of a point get one moment, although the first attempt has seal
   assert.deepEqual(listIds(), ['r1', 'r1'])
 })
 
-test('the record of a point with blocks has no name, so that version 0.2.0 ignores it', async () => {
+test('a point with blocks is read in the form that version 0.6.0 has written', async () => {
   await create('db', Buffer.alloc(2 * MB, 1))
   await order(1, PointGoal.TAKE)
+  const path = join(points.store.list()[0]!.data.path, '../volume.json')
+  const record = JSON.parse(readFileSync(path, 'utf8')) as object
+  assert.ok('name' in record)
+  writeFileSync(path, JSON.stringify({ incremental: record }))
   await restart()
-  const record = JSON.parse(readFileSync(join(points.store.list()[0]!.data.path, '../volume.json'), 'utf8')) as object
-  assert.equal('name' in record, false)
   assert.ok(await equalsNewestPoint())
 })
 
