@@ -7304,10 +7304,10 @@ components:
             type: string
           description: The names of the stack's volumes, which outlive its services.
         FilledVolumes:
-          description: Those that a complete release has used. A copy of a client's files goes only into other volumes.
           type: array
           items:
             type: string
+          description: Those that a complete release has used. A copy of a client's files goes only into other volumes.
         FeatureLevel:
           type: integer
           description: The cluster's feature level.
@@ -7333,10 +7333,10 @@ components:
               - Driver
           description: All networks of the cluster that the user sees.
         WholeContexts:
-          description: The services whose builds need their whole contexts, because of ONBUILD. If it is absent, all do.
           type: array
           items:
             type: string
+          description: The services whose builds need their whole contexts, because of ONBUILD.
         VariableUsage:
           description: That of the release that runs, if it has recorded one.
           $ref: "#/components/schemas/VariableUsage"
@@ -7362,8 +7362,10 @@ components:
         - Specs
         - EarlierSpecs
         - Volumes
+        - FilledVolumes
         - FeatureLevel
         - Networks
+        - WholeContexts
       description: What a client has to know about a stack to turn a Compose file into a release.
     StackState:
       type: object

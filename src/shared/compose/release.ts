@@ -195,7 +195,7 @@ function createConversion(
     running: runningByKey,
     earlier: running.earlierSpecs.map((spec) => toRunningService(spec, running)),
     volumes: running.volumes,
-    filledVolumes: running.filledVolumes ?? running.volumes,
+    filledVolumes: running.filledVolumes,
     isTracked: input.isTracked ?? (() => true),
     findRepository: input.findRepository ?? (() => undefined),
     untracked: {

@@ -14,8 +14,8 @@ export interface RunningStack {
   /** The names of the stack's volumes. */
   readonly volumes: readonly string[]
   /** See `StackSpecs`. */
-  readonly filledVolumes?: readonly string[] | undefined
-  /** See `StackSpecs.WholeContexts`. */
+  readonly filledVolumes: readonly string[]
+  /** See `StackSpecs.WholeContexts`. If it is absent, all builds need their whole contexts. */
   readonly wholeContexts?: readonly string[] | undefined
   /** All networks that the user sees. */
   readonly networks: StackSpecs['Networks']
@@ -48,6 +48,7 @@ export const NOTHING_RUNS: RunningStack = {
   specs: [],
   earlierSpecs: [],
   volumes: [],
+  filledVolumes: [],
   networks: [],
 }
 

@@ -57,13 +57,13 @@ export const StackSpecs = z.object({
   /** The names of the stack's volumes, which outlive its services. */
   Volumes: TEXTS,
   /** Those that a complete release has used. A copy of a client's files goes only into other volumes. */
-  FilledVolumes: z.optional(TEXTS),
+  FilledVolumes: TEXTS,
   /** The cluster's feature level. */
   FeatureLevel: z.int(),
   /** All networks of the cluster that the user sees. */
   Networks: z.array(z.object({ Id: TEXT, Name: TEXT, Driver: TEXT, Labels: z.optional(z.record(TEXT, TEXT)) })),
-  /** The services whose builds need their whole contexts, because of ONBUILD. If it is absent, all do. */
-  WholeContexts: z.optional(TEXTS),
+  /** The services whose builds need their whole contexts, because of ONBUILD. */
+  WholeContexts: TEXTS,
   /** That of the release that runs, if it has recorded one. */
   VariableUsage: z.optional(VariableUsage),
   KeptEnvFiles: z.optional(KeptEnvFiles),

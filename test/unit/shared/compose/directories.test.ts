@@ -77,7 +77,7 @@ function after(result: ProjectRelease): RunningStack {
   const specs = result.request.Services.map(({ Spec }) => Spec)
   const names = specs.map(({ Name }) => String(Name).replace('shop_', ''))
   const volumes = names.flatMap((name) => mountsOf(result, name).map(({ Source = '' }) => Source))
-  return { ...NOTHING_RUNS, specs, earlierSpecs: specs, volumes }
+  return { ...NOTHING_RUNS, specs, earlierSpecs: specs, volumes, filledVolumes: volumes }
 }
 
 describe('the files of a writable directory', () => {
@@ -219,7 +219,8 @@ describe('nested directories', () => {
               places.set(path, place)
             }
           const next = after(result)
-          running = { ...next, volumes: [...running.volumes, ...next.volumes] }
+          const volumes = [...running.volumes, ...next.volumes]
+          running = { ...next, volumes, filledVolumes: volumes }
         }
       }),
     )

@@ -279,9 +279,13 @@ describe('a running service keeps its names and data', () => {
 
   test('in a volume, also after docker compose up has filled the directory', () => {
     const text = web('volumes: ["./data:/d"]')
+    const volumes = ['shop_dir-data']
     assert.deepEqual(
-      release(text, { running: { ...after(release(text)), volumes: ['shop_dir-data'] } }, { 'data/PG_VERSION': '17' })
-        .request,
+      release(
+        text,
+        { running: { ...after(release(text)), volumes, filledVolumes: volumes } },
+        { 'data/PG_VERSION': '17' },
+      ).request,
       release(text).request,
     )
   })
@@ -348,7 +352,8 @@ describe('a path of the project', () => {
   })
 
   test('finds its volume again after stack rm, even if the directory has filled meanwhile', () => {
-    const input = { running: { ...NOTHING_RUNS, volumes: ['shop_dir-site', 'shop_dir-empty'] } }
+    const volumes = ['shop_dir-site', 'shop_dir-empty']
+    const input = { running: { ...NOTHING_RUNS, volumes, filledVolumes: volumes } }
     const untracked = { byPath: new Map([['/shop/site', 'skip' as const]]) }
     const result = release(web('volumes: ["./site:/a", "./empty:/b"]'), { ...input, untracked, isTracked: () => false })
     assert.equal(at(serviceOf(result), `${CONTAINER}.Mounts.0.Source`), 'shop_dir-site')

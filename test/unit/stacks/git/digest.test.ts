@@ -41,7 +41,15 @@ test('a project has the same digest as in version 0.3.0', async (t) => {
     stack: 'shop',
     owner: 'shop',
     variables: { DOMAIN: 'shop.example.org' },
-    specs: { Specs: [], EarlierSpecs: [], Volumes: [], Networks: [], FeatureLevel: FEATURE_LEVEL },
+    specs: {
+      Specs: [],
+      EarlierSpecs: [],
+      Volumes: [],
+      FilledVolumes: [],
+      WholeContexts: [],
+      Networks: [],
+      FeatureLevel: FEATURE_LEVEL,
+    },
     preview: undefined,
   })
   assert.equal(digest, 'e8c1086eb64b1c2c9f7184ab574b9acdb56cfc4c9a3f09c7dc4d8ea356b975a4')

@@ -76,7 +76,15 @@ for (const preview of [undefined, PREVIEW]) {
         stack: 'shop',
         owner: 'shop',
         variables: {},
-        specs: { Specs, EarlierSpecs: Specs, Volumes: [], Networks: [], FeatureLevel: FEATURE_LEVEL },
+        specs: {
+          Specs,
+          EarlierSpecs: Specs,
+          Volumes: [],
+          FilledVolumes: [],
+          WholeContexts: [],
+          Networks: [],
+          FeatureLevel: FEATURE_LEVEL,
+        },
         preview,
       })
       return request.Services ?? []

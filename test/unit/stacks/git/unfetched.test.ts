@@ -47,7 +47,15 @@ for (const [use, refusal, ignored = ''] of [
       stack: 'shop',
       owner: 'shop',
       variables: {},
-      specs: { Specs: [], EarlierSpecs: [], Volumes: [], Networks: [], FeatureLevel: FEATURE_LEVEL, WholeContexts: [] },
+      specs: {
+        Specs: [],
+        EarlierSpecs: [],
+        Volumes: [],
+        FilledVolumes: [],
+        Networks: [],
+        FeatureLevel: FEATURE_LEVEL,
+        WholeContexts: [],
+      },
       preview: undefined,
     })
     await (refusal ? assert.rejects(project, refusal) : project)
