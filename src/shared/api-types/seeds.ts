@@ -9,7 +9,7 @@ export type UntrackedChoice = (typeof UNTRACKED_CHOICES)[number]
 
 /** The directory at the top of a volume that records which files the volume has got, and keeps replaced ones. */
 export const SEED_DIRECTORY = '.essaim'
-/** The file of a seed's image that has its `SeedManifest`. Version 0.4.0 skips this name. */
+/** The file of a seed's image that has its `SeedManifest`. */
 export const MANIFEST_FILE = SEED_DIRECTORY
 /** A node holds the lists of several versions in memory. */
 export const MAX_SEED_FILES = 50_000

@@ -213,7 +213,8 @@ export async function toReleaseRequest(
 }
 
 /**
- * Refuses an admin's client that has let the variables of a delegated stack choose anything on its machine.
+ * Refuses an admin's client that has let the variables of a delegated stack choose anything on its machine. A current
+ * client does that too, if the stack has become delegated since the client read its variables.
  * @throws failed-precondition `client-too-old`
  */
 async function requireLimitedVariables(
@@ -227,7 +228,7 @@ async function requireLimitedVariables(
   if (Object.keys(stored).length === 0 && !Variables.Fixed.some(({ IsStored }) => IsStored)) return
   if ((await control.getStackAccount({ reference: stack }, signal)).delegated !== true) return
   const problem = `${stack} is delegated, so its variables could make this client send your own files`
-  throw failedPrecondition('client-too-old', `${problem}; deploy again with essaim 0.4 or later`)
+  throw failedPrecondition('client-too-old', `${problem}; deploy again with the cluster's version of essaim`)
 }
 
 const NO_LOOKUPS = { failedLookups: [], foundVersions: [], missedImages: [] }

@@ -129,7 +129,7 @@ export function withDerivedFacts(view: ReadView, stored: Task): Task {
   }
 }
 
-/** Expresses the task's identity in its spec and its desired state, so that workers of earlier versions obey it too. */
+/** Expresses the task's identity in its spec and its desired state, so the worker needs no rules of its own for it. */
 function withIdentity(task: Task): Task {
   const mustWait = task.addressesWithheld === true && task.desiredState === TaskState.RUNNING
   const desiredState = mustWait ? TaskState.READY : task.desiredState
