@@ -54,8 +54,8 @@ export function readSchedulePolicy(labels: LabelReader, spec: ServiceSpec): Sche
 function readCronjob(labels: LabelReader, spec: ServiceSpec): SchedulePolicy {
   if (labels.text(SCHEDULE) !== undefined) throw badLabel(SCHEDULE, `cannot be combined with ${CRONJOB}.enable`)
   const mode = spec.mode?.mode
-  const isStopped = mode?.$case === 'replicated' && mode.value.replicas === 0
-  const ends = isJobMode(spec) || isStopped || spec.task?.restart?.condition === RestartCondition.NONE
+  const isScaledToZero = mode?.$case === 'replicated' && mode.value.replicas === 0
+  const ends = isJobMode(spec) || isScaledToZero || spec.task?.restart?.condition === RestartCondition.NONE
   return {
     times: readTimes(labels, `${CRONJOB}.schedule`),
     action: ends ? 'run' : 'restart',

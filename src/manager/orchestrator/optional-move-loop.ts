@@ -3,7 +3,7 @@
  * each service has one move at a time. `moves.ts` chooses them.
  *
  * A task is first marked as a candidate, and its node reports whether it would lose files. The move is a replacement in
- * the same slot, created for the target node, and the slot stops the old task. If the new task cannot start, it is
+ * the same slot, created for the target node, and the slot terminates the old task. If the new task cannot start, it is
  * removed and the old one stays. Without pressure or such a service, this loop reads no tasks.
  */
 import { TaskState, type Node, type Service, type Task } from '../../../proto/gen/objects.ts'

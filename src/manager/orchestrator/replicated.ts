@@ -51,7 +51,7 @@ function replicasOf(service: Service): number {
   return kind?.$case === 'replicated' ? kind.value.replicas : 0
 }
 
-/** Stops the tasks of the spec that a rollback has undone. The history stays, because that has the logs. */
+/** Terminates the tasks of the spec that a rollback has undone. The history stays, because that has the logs. */
 function decideFinished({ view, service, nowMs }: ModeContext, key: SlotKey): KeyDecision {
   const tasks = slotTasks(view, service.id, key).filter((task) => shouldRun(task))
   const steps = tasks.map((task) => terminationStep(task, TaskState.SHUTDOWN, nowMs))

@@ -16,7 +16,7 @@ import { toRequirement, type Requirement } from './requirement.ts'
 export interface NodeRoom {
   readonly node: Node
   /** The node is up and accepts tasks. */
-  readonly ready: boolean
+  readonly takesTasks: boolean
   /** In billionths of a CPU. */
   readonly freeCpu: number
   /** In bytes. */
@@ -65,10 +65,10 @@ function onNodes(nodes: number): string {
 }
 
 /** Refuses nodes that are not ready or not active. */
-const ready: Filter = () => [
+const available: Filter = () => [
   {
     kind: 'unavailable',
-    passes: (entry) => entry.ready,
+    passes: (entry) => entry.takesTasks,
     explain: (nodes) =>
       nodes === 1 ? '1 node not available for new tasks' : `${nodes} nodes not available for new tasks`,
   },
@@ -237,7 +237,7 @@ const networks: Filter = ({ networkIds }, cluster) => {
 
 /** The filters in the order of their checks. A refused node counts only for the first filter that refuses it. */
 const FILTERS: readonly Filter[] = [
-  ready,
+  available,
   disk,
   resources,
   devices,
@@ -290,7 +290,14 @@ export function belongsOn(spec: TaskSpec | undefined, node: Node): boolean {
     checks = LASTING.flatMap((filter) => filter(requirement, NO_NETWORKS))
     lastingChecks.set(spec, checks)
   }
-  const room = { node, ready: true, freeCpu: 0, freeMemory: 0, freeGeneric: NO_FREE_RESOURCES, hostPorts: undefined }
+  const room = {
+    node,
+    takesTasks: true,
+    freeCpu: 0,
+    freeMemory: 0,
+    freeGeneric: NO_FREE_RESOURCES,
+    hostPorts: undefined,
+  }
   return firstRefusal(checks, room, 0, false) === -1
 }
 

@@ -96,7 +96,7 @@ function toRoom(node: Node, tasks: readonly Task[]): NodeRoom {
   const held = tasks.map(toHeld)
   return {
     node,
-    ready: takesTasks(node),
+    takesTasks: takesTasks(node),
     freeCpu: held.reduce((free, { cpu }) => free - cpu, nanoCpus),
     freeMemory: held.reduce((free, { memory }) => free - memory, memoryForTasks(node)),
     freeGeneric: computeFreeResources(

@@ -330,7 +330,7 @@ export class SchedulerCore {
   ): NodeEntry | undefined {
     if (task.predecessor === undefined) return best
     const home = this.#table.entry(task.predecessor.nodeId)
-    const maxTasks = home?.ready === true ? this.#table.tasksOf(service.id, home.row) : Infinity
+    const maxTasks = home?.takesTasks === true ? this.#table.tasksOf(service.id, home.row) : Infinity
     const footprint = this.#ledger.findOwnDemand(task)
     if (this.#table.tasksOf(service.id, best.row) <= maxTasks && !lacksMemory(best, footprint)) return best
     const replacement = { ...service, own: { footprint, maxTasks } }

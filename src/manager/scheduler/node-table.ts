@@ -23,7 +23,7 @@ export class NodeEntry implements NodeLoad, NodeRoom {
   readonly row: number
   node: Node
   /** The node is up and accepts tasks. */
-  ready = false
+  takesTasks = false
   totalCpu = 0
   totalMemory = 0
   /** The resources that no task has reserved. */
@@ -92,8 +92,8 @@ export class NodeTable {
   /** The active tasks that are being replaced. */
   readonly #replaced: Tallies = new Map()
   /** The number of nodes that accept tasks, and of the active tasks on them. */
-  #readyNodes = 0
-  #tasksOnReadyNodes = 0
+  #availableNodes = 0
+  #tasksOnAvailableNodes = 0
   #crowdingLimit = Infinity
   /** Totals of all nodes. */
   totalCpu = 0
@@ -166,7 +166,7 @@ export class NodeTable {
     const reservedMemory = entry.totalMemory - entry.freeMemory
     const resources = node.description?.resources
     entry.node = node
-    this.#setReady(entry, takesTasks(node))
+    this.#setTakesTasks(entry, takesTasks(node))
     this.totalCpu -= entry.totalCpu
     this.totalMemory -= entry.totalMemory
     entry.addRoom(-entry.totalCpu, -entry.totalMemory)
@@ -189,17 +189,17 @@ export class NodeTable {
     if (entry === undefined) return
     this.totalCpu -= entry.totalCpu
     this.totalMemory -= entry.totalMemory
-    this.#setReady(entry, false)
+    this.#setTakesTasks(entry, false)
     this.#byId.delete(nodeId)
     this.#byRow[entry.row] = undefined
     this.#touch(entry)
   }
 
-  #setReady(entry: NodeEntry, ready: boolean): void {
-    const change = Number(ready) - Number(entry.ready)
-    entry.ready = ready
-    this.#readyNodes += change
-    this.#tasksOnReadyNodes += change * entry.activeTasks
+  #setTakesTasks(entry: NodeEntry, takes: boolean): void {
+    const change = Number(takes) - Number(entry.takesTasks)
+    entry.takesTasks = takes
+    this.#availableNodes += change
+    this.#tasksOnAvailableNodes += change * entry.activeTasks
   }
 
   /** Applies what a sample says about the node itself. */
@@ -215,7 +215,7 @@ export class NodeTable {
    * / 4 tasks, so the pass over the nodes adds only a constant cost to each task.
    */
   reviewCrowding(): void {
-    const limit = computeCrowdingLimit(this.#tasksOnReadyNodes, this.#readyNodes)
+    const limit = computeCrowdingLimit(this.#tasksOnAvailableNodes, this.#availableNodes)
     if (limit === this.#crowdingLimit) return
     this.#crowdingLimit = limit
     for (const entry of this.#byId.values()) {
@@ -255,7 +255,7 @@ export class NodeTable {
     if (active && !isReplaced) {
       entry.activeTasks += sign
       entry.isCrowded = entry.activeTasks >= this.#crowdingLimit
-      if (entry.ready) this.#tasksOnReadyNodes += sign
+      if (entry.takesTasks) this.#tasksOnAvailableNodes += sign
     }
     // Attachments of containers have the service id ''. They are not counted, because shared candidate lists use that
     // id for a service without tasks.

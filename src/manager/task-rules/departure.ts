@@ -56,7 +56,7 @@ function leavesForShutdown(view: ReadView, service: Service, task: Task, node: N
 
 /**
  * Returns true if a change of the node has made it unsuitable. New constraints are left to the update that brings them.
- * Otherwise a misspelt one would stop all replicas.
+ * Otherwise a misspelt one would terminate all tasks.
  */
 function breaksConstraints(service: Service, task: Task, node: Node): boolean {
   if (belongsOn(service.spec?.task, node)) return false

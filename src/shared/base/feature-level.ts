@@ -41,7 +41,7 @@ export const ISOLATED_FAILURES_LEVEL = 13
 /** A node of this level counts the sockets of a candidate for an optional move. */
 export const CANDIDATE_SOCKETS_LEVEL = 13
 
-/** From this level on, a task records when it was told to stop. Earlier managers would drop that. */
+/** From this level on, a task records when it was terminated. Earlier managers would drop that. */
 export const TERMINATION_TIMES_LEVEL = 13
 
 /** An agent of this level can be told to keep the assignments that its manager cannot compute. */

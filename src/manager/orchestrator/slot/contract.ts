@@ -21,7 +21,7 @@ export interface SlotInput {
   readonly isUpdatePaused?: boolean
   nodeOf(task: Task): Node | undefined
   isDirty(task: Task): boolean
-  /** Returns true if the task is stopped, and a release has replaced its version since. It must never run again. */
+  /** Returns true if the task is halted, and a release has replaced its version since. It must never run again. */
   isOldCode?(task: Task): boolean
   /** Returns why the task must leave its node, or undefined if it may stay. */
   departureOf(task: Task): DepartureReason | undefined

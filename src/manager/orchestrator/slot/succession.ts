@@ -63,7 +63,7 @@ export function startsFirst({ predecessor, exclusive }: Task, { tasks, startFirs
  */
 function mayTerminate(old: Task, kept: Task, input: SlotInput): boolean {
   const standing = input.standingOf(old)
-  // The move of its volumes says when it stops.
+  // The move of its volumes says when it is terminated.
   if (standing === 'moving') return false
   if (findDepartureDeadlineMs(old, kept, input) <= input.nowMs) return true
   // The new task cannot take over, even if it is reported as RUNNING.
@@ -100,18 +100,18 @@ function awaitsVolumes(old: Task, kept: Task, { nodeOf }: SlotInput): boolean {
  */
 function mayMakeRoom(old: Task, kept: Task, input: SlotInput): boolean {
   const { startFirst, nodeOf, refusal, departureOf, expectsRoom } = input
-  // An optional move has created the new task for another node. Stopping the old task frees nothing there.
+  // An optional move has created the new task for another node. Terminating the old task frees nothing there.
   if (kept.nodeId !== '' && kept.nodeId !== old.nodeId) return false
   const node = nodeOf(old)
   if (node === undefined) return true
   // Its machine stops it, and may start it again.
   if (departureOf(old) === 'shutdown') return false
-  // A task with nowhere to go stops. During an election, however, nodes refuse tasks only for a moment.
+  // A task with nowhere to go is terminated. During an election, however, nodes refuse tasks only for a moment.
   if (departureOf(old) !== undefined) return !isServing(old, input) || !expectsRoom(kept)
   if (kept.volumeNodeId !== '' && kept.volumeNodeId !== old.nodeId) return false
   const remaining = refusal(kept, node, old)?.kind
   if (startFirst) return remaining === undefined && refusal(kept, node) !== undefined
-  // With stop-first, the old tasks of several slots may have to stop before the first new one fits.
+  // With stop-first, the old tasks of several slots may have to exit before the first new one fits.
   return remaining !== 'unavailable' && remaining !== 'disk'
 }
 

@@ -65,7 +65,7 @@ function listStarting(view: ReadView, command: OneOffTask): readonly string[] {
   const unhealthy = command.oneOff.awaitedServices.filter((name) => {
     const service = findService(view, stack, name)
     const census = service && observe(view, service)
-    return census !== undefined && census.ready < census.desired
+    return census !== undefined && census.servingOrDone < census.desired
   })
   return [...new Set([...sleeping.map(nameOf), ...unhealthy])].sort()
 }

@@ -47,10 +47,10 @@ export const SERVICE_EFFECTS = {
     describe: ({ service, node }) => `${service} gets no new task on the node ${node} while that is paused`,
   }),
 
-  'failing-service': defineEffect<{ service: string; ready: number; desired: number }>({
+  'failing-service': defineEffect<{ service: string; servingOrDone: number; desired: number }>({
     risk: 'interruption',
-    describe: ({ service, ready, desired }) =>
-      `service ${service} is unchanged, but only ${ready} of its ${desired} tasks run`,
+    describe: ({ service, servingOrDone, desired }) =>
+      `service ${service} is unchanged, but only ${servingOrDone} of its ${desired} tasks run`,
   }),
 
   'skipped-traffic-check': defineEffect<object>({

@@ -54,7 +54,7 @@ export interface TaskCensus {
   /** Slots that had no node before their task got the current spec, and have none now. The rest ignores them. */
   readonly nodeless: number
   /** Slots whose task has the current spec and is running or has completed. For a job, only completed tasks count. */
-  readonly ready: number
+  readonly servingOrDone: number
   /** Slots whose task is running or has completed, or has started but is not healthy yet. */
   readonly started: number
   readonly completed: number
@@ -90,7 +90,7 @@ export function observe(view: ReadView, service: Service): TaskCensus {
     service,
     desired: desired - nodeless,
     nodeless,
-    ready: countSlots(isJob ? isDone : isServingOrDone),
+    servingOrDone: countSlots(isJob ? isDone : isServingOrDone),
     started: countSlots(hasStarted),
     completed: countSlots(isDone),
     outdated: isJob ? 0 : tasks.filter(isOutdated).length,
@@ -153,7 +153,8 @@ function getsGlobalTask(service: Service, node: Node | undefined): boolean {
   return eligibility(service, node) === (isSilent ? 'keeps' : 'takes')
 }
 
-export const isSettled = ({ ready, desired, outdated }: TaskCensus): boolean => ready >= desired && outdated === 0
+export const isSettled = ({ servingOrDone, desired, outdated }: TaskCensus): boolean =>
+  servingOrDone >= desired && outdated === 0
 
 /** Returns when the task entered its state, by the store's clock. */
 export const changedAtMs = (task: Task): number => task.status?.appliedAtMs || createdAtMs(task)
@@ -322,10 +323,10 @@ export function findEarlierRun(view: ReadView, stack: string, name: string): Tas
  */
 export function formatProgress(
   view: ReadView,
-  { service, ready, desired, slots }: TaskCensus,
+  { service, servingOrDone, desired, slots }: TaskCensus,
   showsQuotes = false,
 ): string {
-  const counted = `${Math.min(ready, desired)} of ${desired} tasks ${service.jobStatus ? 'have completed' : 'run'}`
+  const counted = `${Math.min(servingOrDone, desired)} of ${desired} tasks ${service.jobStatus ? 'have completed' : 'run'}`
   if (service.stop !== undefined) return `${counted}; a replica is stopped, and "docker start" starts it`
   const tasks = slots.flatMap(([newest]) => newest ?? [])
   const lost = tasks.find((task) => mayRun(task) && isLost(view.get('node', task.nodeId)))

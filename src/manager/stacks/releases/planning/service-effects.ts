@@ -56,8 +56,8 @@ function readDriverOptions(spec: ServiceSpec | undefined): ReadonlyMap<string, o
 /** Reports an unchanged service that lacks tasks, because the release will complete without repairing it. */
 export function warnOfFailures(draft: Draft, service: Service): void {
   const { view } = draft.writer
-  const { ready, desired } = observe(view, service)
+  const { servingOrDone, desired } = observe(view, service)
   // A setup whose repeat has failed counts as finished.
-  if (ready < desired && service.jobStatus === undefined && !hasFinished(view, service))
-    draft.report({ kind: 'failing-service', service: nameOf(service), ready, desired })
+  if (servingOrDone < desired && service.jobStatus === undefined && !hasFinished(view, service))
+    draft.report({ kind: 'failing-service', service: nameOf(service), servingOrDone, desired })
 }

@@ -382,8 +382,8 @@ function chooseWritten(draft: Draft, { dataFrom }: DesiredStack, outcomes: reado
       return outcomes.some((each) => each.entry.name === entry.preStartOf && each.replacesTasks)
     if (isNewCode || current === undefined || !isAwaited(entry, all)) return true
     // Without new code, a migration runs only if its last run has not completed, or if it has changed itself.
-    const { ready, desired } = observe(view, current)
-    return ready < desired || (change?.Fields ?? []).length > 0
+    const { servingOrDone, desired } = observe(view, current)
+    return servingOrDone < desired || (change?.Fields ?? []).length > 0
   }
   const written = outcomes.filter((each) => (runsOnce(each.entry.spec) ? mustRun(each) : each.differs))
   for (const { entry, current } of outcomes) {

@@ -334,7 +334,7 @@ function follow(run: Run, step: ReleaseStep, isLate: boolean): void {
   if (hasRolledBack(run, step, service)) {
     // Wait for the failed version's tasks to stop. Until then they may consume a queue, and `exec` may enter them.
     const tasks = [...run.view.tasks({ serviceId: step.serviceId })]
-    if (isLate || !tasks.some((task) => isStopping(run, task))) run.end(step)
+    if (isLate || !tasks.some((task) => isTerminating(run, task))) run.end(step)
     return
   }
   const obstacle = service && findObstacle(run, step, service)
@@ -367,7 +367,7 @@ function waitsForServerThatStays({ view, release }: Run, { status }: Task): bool
   return release.steps.every((step) => step.name !== cause.service || hasEnded(step))
 }
 
-const isStopping = ({ view, nowMs }: Run, task: Task): boolean =>
+const isTerminating = ({ view, nowMs }: Run, task: Task): boolean =>
   mayRun(task) &&
   !shouldRun(task) &&
   !isLost(view.get('node', task.nodeId)) &&

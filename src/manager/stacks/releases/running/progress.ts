@@ -110,7 +110,7 @@ function describeWait(view: ReadView, { stack, steps }: Release, { kind, name, n
     if (isWritten) return ''
     if (service === undefined || condition === DependencyCondition.AFTER) continue
     const observation = observe(view, service)
-    const count = condition === DependencyCondition.COMPLETED ? observation.completed : observation.ready
+    const count = condition === DependencyCondition.COMPLETED ? observation.completed : observation.servingOrDone
     if (count < observation.desired) return `waits for ${other}: ${formatProgress(view, observation)}`
   }
   const earlier = kind === StepKind.JOB ? findEarlierRun(view, stack, name) : undefined

@@ -111,5 +111,5 @@ function hasStartedAndExited({ slots }: TaskCensus): boolean {
 function countFulfilling(census: TaskCensus, condition: DependencyCondition): number {
   if (condition === DependencyCondition.COMPLETED) return census.completed
   const needsHealth = condition === DependencyCondition.HEALTHY && census.service.jobStatus === undefined
-  return needsHealth ? census.ready : census.started
+  return needsHealth ? census.servingOrDone : census.started
 }

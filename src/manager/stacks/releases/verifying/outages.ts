@@ -79,7 +79,7 @@ export function listLostDependencies(run: Run, { name }: Pick<ReleaseStep, 'name
     if (service === undefined || service.jobStatus !== undefined || !listTasks(run, service).some(hasLostNode))
       return []
     const isNeeded = other.wasDatabase || dependsOn.some((need) => need.service === other.name)
-    return isNeeded || observe(view, service).ready === 0 ? service : []
+    return isNeeded || observe(view, service).servingOrDone === 0 ? service : []
   })
 }
 
