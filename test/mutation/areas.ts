@@ -29,7 +29,7 @@ export const AREAS: Readonly<Record<string, Area>> = {
       'shared/volumes/{harmless-mounts,host-directories}.ts',
       'shared/replication/{arbiter,lease,member,review,takeover}.ts',
       'manager/replication/{groups,handlers}.ts',
-      'manager/stacks/releases/planning/{choose-points,data,data-rollback,points,upgrades}.ts',
+      'manager/stacks/releases/planning/{choose-points,data,data-rollback,points,seeds,untracked,upgrades}.ts',
       'manager/stacks/releases/running/{copies,data-steps,point-steps,upgrades}.ts',
       'manager/stacks/runs/earlier-data.ts',
     ],
