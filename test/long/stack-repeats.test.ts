@@ -46,11 +46,12 @@ after(async () => {
   await cluster[Symbol.asyncDispose]()
 })
 
-test('no command repeats a finished import without a terminal, and each says so', async () => {
-  for (const command of ['compose up -d', 'stack deploy shop', 'compose start', 'compose restart']) {
+test('no command repeats a finished import without a terminal, and only a second release is silent about it', async () => {
+  for (const command of ['compose up -d', 'compose start', 'compose restart']) {
     const output = await run(`essaim ${command}`)
     for (const service of IMPORTS) assert.match(output, RegExp(`shop_${service} is skipped`), command)
   }
+  assert.doesNotMatch(await run('essaim stack deploy shop'), /is skipped/)
   assert.deepEqual(await countRuns(...IMPORTS), [1, 1])
 })
 
@@ -65,8 +66,8 @@ test('a command that names an import repeats it, and later commands do so withou
 test('a terminal is asked until the user agrees', async () => {
   const answer = (letter: string, command: string): Promise<string> =>
     users.run('local', `echo ${letter} | script -qec 'essaim compose ${command}' /dev/null`)
-  for (const command of ['start', 'up -d'])
-    assert.match(await answer('n', command), /run only once: shop_seed\..*shop_seed is skipped/s)
+  assert.match(await answer('n', 'start'), /run only once: shop_seed\..*shop_seed is skipped/s)
+  assert.match(await answer('n', 'up -d'), /run only once: shop_seed\./)
   assert.deepEqual(await countRuns('seed'), [1])
   await answer('y', 'up -d')
   await eventually('its second run', async () => (await countRuns('seed'))[0] === 2)
