@@ -1,6 +1,7 @@
 /** A bug in the work on one route leaves the others alone, and never opens a route or gives its requests away. */
 import assert from 'node:assert/strict'
 import { after, afterEach, test } from 'node:test'
+import { setImmediate } from 'node:timers/promises'
 import { importEdited } from '../../kit/edited-source.ts'
 import { expectFaults } from '../../kit/expected-faults.ts'
 import type { TestService } from '../../kit/http-proxy.ts'
@@ -36,6 +37,8 @@ after(async () => {
 afterEach(async () => {
   failing.clear()
   await node.serve([])
+  // The loop ends its fault just after its round has applied the routes.
+  await setImmediate()
   assert.deepEqual(node.faults.list(), [])
 })
 
@@ -117,6 +120,8 @@ test('if the routes fail as a whole, each of them still follows its tasks', asyn
   await node.serve([routed('app', PROTECTED), routed('other')])
   failing.add('table app')
   await node.serve([routed('app', PROTECTED, at('127.0.0.4')), routed('other', {}, at('127.0.0.5'))])
+  await setImmediate()
+  assert.partialDeepStrictEqual(node.faults.list(), [{ part: 'configuration of the HTTP proxy' }])
   assert.equal(await statusOf('http://app.test/'), 401)
   assert.equal(await taskOf('http://app.test/', LOGIN), '127.0.0.4')
   assert.equal(await taskOf('http://other.test/'), '127.0.0.5')
