@@ -14,7 +14,7 @@ interface Limit {
 
 const LIMITS: Readonly<Record<string, Limit>> = {
   history: {
-    lower: { file: 'src/monitoring/history/store.ts', find: 'BYTES = 100_000_000', put: 'BYTES = 100_000' },
+    lower: { file: 'src/monitoring/history/store.ts', find: 'BYTES = 100_000_000', put: 'BYTES = 60_000' },
     reached: {
       file: 'src/monitoring/history/database.ts',
       after: 'while (sumBytes(groups) > this.#maxBytes) {',
@@ -22,7 +22,7 @@ const LIMITS: Readonly<Record<string, Limit>> = {
     },
   },
   events: {
-    lower: { file: 'src/monitoring/history/event-log.ts', find: 'BYTES = 2_000_000', put: 'BYTES = 20_000' },
+    lower: { file: 'src/monitoring/history/event-log.ts', find: 'BYTES = 2_000_000', put: 'BYTES = 10_000' },
     reached: {
       file: 'src/monitoring/history/event-log.ts',
       after: 'if (last !== undefined && last.bytes < this.#fileBytes) return last',
@@ -38,7 +38,7 @@ const LIMITS: Readonly<Record<string, Limit>> = {
     },
   },
   'archived logs': {
-    lower: { file: 'src/daemon/config/configuration.ts', find: "size', '1g')", put: "size', '256k')" },
+    lower: { file: 'src/daemon/config/configuration.ts', find: "size', '1g')", put: "size', '64k')" },
     reached: { file: 'src/monitoring/history/logs/retention.ts', after: 'deleted.push(file)', when: 'true' },
   },
   metrics: {
