@@ -6,7 +6,7 @@ import assert from 'node:assert/strict'
 import { cpSync, mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
-import { buildImage } from '../../apps/images.ts'
+import { loadImages } from '../../apps/images.ts'
 import { ROOT, runCommand, type CommandResult } from '../../kit/cluster.ts'
 import { Ledger } from '../ledger.ts'
 import type { Machine } from '../machine.ts'
@@ -50,10 +50,7 @@ export class Gallery {
   async install(manager: Machine): Promise<void> {
     cpSync(join(ROOT, 'test/e2e/projects', GALLERY), this.#directory, { recursive: true })
     writeFileSync(join(this.#directory, '.env'), `DB_PASSWORD=hunter2\nSECRET_KEY=sesame\nDOMAIN=${DOMAIN}\n`)
-    for (const name of ['django', 'postgres', 'redis'] as const) {
-      const archive = await buildImage(name)
-      await this.#world.onEach(async (machine) => void (await machine.docker('load', '--input', archive)))
-    }
+    await loadImages(this.#world.machines, 'django', 'postgres', 'redis')
     // The target is not on the machine's own disk, so the faults of that disk spare it.
     const target = join(manager.host.stateDir, 'backups')
     mkdirSync(target)
