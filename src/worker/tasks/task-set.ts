@@ -69,16 +69,23 @@ export class TaskSet {
     const runner = this.#runners.get(taskId)
     this.#runners.delete(taskId)
     const removal = (runner?.remove() ?? this.#removeContainers(taskId)).then((isRemoved) => {
-      if (!isRemoved) return
+      if (!isRemoved) {
+        // The retry of its fault needs the runner.
+        if (runner !== undefined) this.#runners.set(taskId, runner)
+        return
+      }
       const status = { state: TaskState.SHUTDOWN, message: 'shutdown', timestampMs: this.#components.clock.wallMs() }
       this.#components.report(taskId, TaskStatus.create(status))
+      if (!this.#unapplied.has(taskId)) this.#bulkhead.forget(taskId)
     })
     this.#track(taskId, removal)
   }
 
   #retry(taskId: string): void {
     const unapplied = this.#unapplied.get(taskId)
-    this.#runners.get(taskId)?.retry()
+    const runner = this.#runners.get(taskId)
+    if (unapplied === undefined && runner?.task.desiredState === TaskState.REMOVE) this.#forceRemoval(taskId)
+    else runner?.retry()
     if (unapplied !== undefined) this.put(unapplied.task)
   }
 

@@ -100,6 +100,19 @@ test('a task whose shutdown has a bug is not reported as shut down until it is',
   assert.deepEqual([containers.isRunning('bad'), states.get('bad'), listFailed()], [false, TaskState.SHUTDOWN, []])
 })
 
+test('a removed task whose shutdown has a bug loses its container, and only then is reported as shut down', async () => {
+  const { clock, containers, failing, states, tasks, listFailed } = createNode()
+  tasks.put(toTask('bad'))
+  await settle()
+  failing.add('shutdown').add('remove')
+  tasks.put(toTask('bad', { desiredState: TaskState.REMOVE }))
+  await clock.advance(LONG_MS)
+  assert.deepEqual([states.get('bad'), listFailed()], [TaskState.RUNNING, ['bad']])
+  failing.delete('remove')
+  await clock.advance(LONG_MS)
+  assert.deepEqual([containers.containers, states.get('bad'), listFailed()], [[], TaskState.SHUTDOWN, []])
+})
+
 test('a task that cannot be recovered keeps its container until the task is removed', async () => {
   const earlier = createNode()
   earlier.tasks.put(toTask('bad'))
