@@ -51,6 +51,8 @@ function toFaultProblem(
   const place = `the ${first.part} on ${hostnames.slice(0, MAX_NAMED_NODES).join(', ')}${more}`
   const objects = describeObjects(first, group)
   const owner = first.mayName ? first.owner : undefined
+  // A node is named if its work as a whole fails. Any object may be the cause, and would affect other nodes too.
+  const isRemovable = owner !== undefined && owner.type !== 'node' && !first.isOfCheck
   // Every user sees a problem of a node, but only admins see its detail.
   const texts = owner
     ? { message: `A bug in Essaim affects ${objects}, in ${place}`, detail: first.error }
@@ -58,7 +60,7 @@ function toFaultProblem(
   return createFinding('internal-fault', toProblemId(first), {
     ...texts,
     subject: owner ?? toSubject(first.nodeId),
-    advice: owner && !first.isOfCheck ? `${HOW_TO_REPORT}. ${describeRemoval(owner)}` : HOW_TO_REPORT,
+    advice: isRemovable ? `${HOW_TO_REPORT}. ${describeRemoval(owner)}` : HOW_TO_REPORT,
     sinceMs: Math.max(0, Math.round(nowMs - first.forMs)),
     covers: [...new Set(group.flatMap(({ unchecked }) => unchecked))],
   })

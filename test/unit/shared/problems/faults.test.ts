@@ -36,6 +36,14 @@ test('a fault names its object, part, node and error, and says what to do', asyn
   ])
 })
 
+test('the fault of a node does not advise to remove the node', async () => {
+  const problems = await findProblems({ request: reporting('w1', fault('node', 'w1', 'conversion of networks')) })
+  assert.deepEqual(problems.map(formatProblem), [
+    'A bug in Essaim affects node w1, in the conversion of networks on w1: TypeError: broken. ' +
+      'Please report it, with the output of "essaim system support-bundle".',
+  ])
+})
+
 const MESSAGES: readonly (readonly [name: string, scene: Scene, message: string])[] = [
   [
     'several tasks of a service',
