@@ -15,6 +15,8 @@ const LOG_TIMEOUT_MS = 10_000
 const LAYER_ID = /^ ---> (Running in )?[\da-f]*$/
 
 const TIME_OF_DAY = /\d{1,2}:\d\d:\d\d([.,]\d+)?/g
+/** Seconds since 1970, or a smaller unit. Logs in JSON often have them. */
+const UNIX_TIME = /\b[12]\d{9}(\d{3})*(\.\d+)?\b/g
 
 interface Crash {
   readonly service: string
@@ -107,7 +109,7 @@ export class CrashLogs {
 }
 
 /** Each run of a crashing program logs other times. Any other number, such as an error code, may tell crashes apart. */
-const withoutTimes = (line: string): string => line.replaceAll(TIME_OF_DAY, '').trim()
+const withoutTimes = (line: string): string => line.replaceAll(TIME_OF_DAY, '').replaceAll(UNIX_TIME, '').trim()
 
 /** The log of a container that its node restarts has the same lines once for each run. */
 function selectLastRun(lines: readonly string[]): readonly string[] {

@@ -38,6 +38,16 @@ test('a failed release does not repeat the lines of a crash that differ only in 
   assert.equal(output.match(/no license/g)?.length, 1)
 })
 
+test('a crash that logs Unix times, as pino and Caddy do, is shown once', async () => {
+  for (const [first, last] of [
+    ['1799122877123', '1799122919004'],
+    ['1799122877.1234567', '1799122919.004'],
+  ]) {
+    const output = await showFailure(`{"ts":${first},"msg":"no license"}`, [`{"ts":${last},"msg":"no license"}`])
+    assert.equal(output.match(/no license/g)?.length, 1)
+  }
+})
+
 test('a failed release shows the last lines if they have another error than the first crash', async () => {
   assert.match(await showFailure('no database', ['no database', 'no license']), /last lines[^]*\| no license/)
 })
