@@ -5594,6 +5594,9 @@ components:
           format: date-time
         State:
           $ref: "#/components/schemas/ReleaseState"
+        HasLiveChanges:
+          description: True if it has failed, but has verified the new versions of some services and left them running.
+          type: boolean
         Uninterruptible:
           description: The work that must end before the release can be replaced, such as `the migration shop_migrate`.
           type: string
@@ -7343,7 +7346,7 @@ components:
         KeptEnvFiles:
           $ref: "#/components/schemas/KeptEnvFiles"
         Commit:
-          description: That of the newest complete release that has one.
+          description: That of the newest release that has one, and that is complete or has live changes.
           type: string
         Project:
           description: That of the newest complete or running release that came from a client's directory.

@@ -228,3 +228,18 @@ test('a private file is named when it is added to a build context that was deplo
   assert.match(await up(), /copies \.env into the image.*git ignores live\.env/s)
   assert.doesNotMatch(await up(), /into the image/)
 })
+
+test('an outdated checkout is asked before it undoes the changes of a release that a side service has failed', async () => {
+  const site = { ...QUICK, image: 'base:1', environment: { PAGE: 'first' } }
+  const exporter = { image: 'base:1', command: 'false', restart: 'no' }
+  const commit = 'git add .; git -c user.name=ann -c user.email=ann@example.org commit --quiet -m'
+  await run('git init --quiet ann')
+  users.write('ann/compose.yaml', JSON.stringify({ name: 'team', services: { site, exporter } }))
+  await run(
+    `cd ann; ${commit} first; git clone --quiet . ../bob; sed -i s/first/second/ compose.yaml; ${commit} second`,
+  )
+  const up = async (checkout: string): Promise<string> =>
+    (await users.try('local', `cd ${checkout}; essaim compose up -d </dev/null 2>&1`)).stdout
+  assert.match(await up('ann'), /the changes of team_site are live/)
+  assert.match(await up('bob'), /team runs the commit \w+ \("second" by ann\), which this checkout lacks/)
+})

@@ -91,7 +91,8 @@ export async function readSpecs(
   // The leader gives `KeptEnvFiles` only to the release that runs, which may have failed.
   const effective = contents.filter((content, index) => kept[index]?.State === 'complete' || content.KeptEnvFiles)
   const { VariableUsage, KeptEnvFiles } = effective[0] ?? {}
-  const { Commit } = kept.find((each) => each.State === 'complete' && each.Commit !== undefined) ?? {}
+  const versions = kept.filter(({ State, HasLiveChanges }) => State === 'complete' || HasLiveChanges)
+  const { Commit } = versions.find((each) => each.Commit !== undefined) ?? {}
   const { Project } = effective.find((content) => content.Project) ?? {}
   const deployed = contents[kept.findIndex(({ Origin }) => Origin === 'deploy')]
   const names = [...new Set(volumes.flatMap(({ volume }) => (volume?.removing === false ? volume.name : [])))]

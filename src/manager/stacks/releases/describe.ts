@@ -12,6 +12,7 @@ import { findUninterruptibleWork } from './model/open-work.ts'
 import { findCommand } from './model/commands.ts'
 import { contentOf, listReleases } from './model/records.ts'
 import { PUBLIC_FIELD } from './model/specs.ts'
+import { hasLiveChanges } from './model/unverified.ts'
 import { listPublishedPorts, listUrls, noteUnservedRoutes } from './model/urls.ts'
 import { readRecord } from './model/variable-record.ts'
 
@@ -67,6 +68,7 @@ export function toReleaseJson(view: ReadView, release: Release, showsValues: boo
     ...(release.commitAuthor && { CommitAuthor: release.commitAuthor }),
     CreatedAt: new Date(release.createdAtMs).toISOString(),
     ...(endedAtMs > 0 && { EndedAt: new Date(endedAtMs).toISOString() }),
+    ...(release.state === ReleaseState.FAILED && hasLiveChanges(view, release) && { HasLiveChanges: true }),
     ...(Uninterruptible !== undefined && { Uninterruptible }),
     ...toFailureJson(release, showsValues),
     ...(failedTaskId !== '' && { FailedTask: failedTaskId }),

@@ -67,7 +67,7 @@ export const StackSpecs = z.object({
   /** That of the release that runs, if it has recorded one. */
   VariableUsage: z.optional(VariableUsage),
   KeptEnvFiles: z.optional(KeptEnvFiles),
-  /** That of the newest complete release that has one. */
+  /** That of the newest release that has one, and that is complete or has live changes. */
   Commit: z.optional(TEXT),
   /** That of the newest complete or running release that came from a client's directory. */
   Project: z.optional(ProjectTraits),
@@ -488,6 +488,8 @@ export const Release = z.object({
   CreatedAt: TIME,
   EndedAt: z.optional(TIME),
   State: ReleaseState,
+  /** True if it has failed, but has verified the new versions of some services and left them running. */
+  HasLiveChanges: z.optional(FLAG),
   /** The work that must end before the release can be replaced, such as `the migration shop_migrate`. */
   Uninterruptible: z.optional(TEXT),
   /** Why it has failed, in one sentence. */

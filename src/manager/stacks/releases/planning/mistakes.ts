@@ -10,6 +10,7 @@ import { listServices } from '../../../facts/stack-index.ts'
 import type { ReadView } from '../../../store/index.ts'
 import type { Draft } from './draft.ts'
 import { contentOf, hasTakenEffect, isWrite, listReleases } from '../model/records.ts'
+import { hasLiveChanges } from '../model/unverified.ts'
 import { readRecord } from '../model/variable-record.ts'
 
 /**
@@ -62,7 +63,6 @@ function wasDeployed(view: ReadView, stack: string, service: string): boolean {
 
 function askAboutDirectory(draft: Draft, project: ReleaseProject): void {
   const { view, stack } = draft.writer
-  const complete = listReleases(view, stack).filter(({ state }) => state === ReleaseState.COMPLETE)
   const effective = listReleases(view, stack).filter((release) => hasTakenEffect(view, release))
   const [json] = effective.flatMap((release) => contentOf(view, release).projectJson ?? [])
   const running = json === undefined ? project : (JSON.parse(json) as ReleaseProject)
@@ -76,7 +76,10 @@ function askAboutDirectory(draft: Draft, project: ReleaseProject): void {
     })
     return
   }
-  const release = complete.find(({ commit }) => commit !== '')
+  // The client has looked for the same commit: see `StackSpecs.Commit`.
+  const hasRun = (each: Release): boolean =>
+    each.state === ReleaseState.COMPLETE || (each.state === ReleaseState.FAILED && hasLiveChanges(view, each))
+  const release = listReleases(view, stack).find((each) => each.commit !== '' && hasRun(each))
   if (release === undefined || !project.LacksCommit) return
   const { commit, commitSubject: subject, commitAuthor: author = '' } = release
   draft.report({ kind: 'missing-commit', stack, commit, subject, author })
