@@ -7361,6 +7361,10 @@ components:
           type: array
           items:
             type: string
+        DeployedAt:
+          description: When that deployment began.
+          type: string
+          format: date-time
       required:
         - Specs
         - EarlierSpecs

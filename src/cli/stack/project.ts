@@ -1,8 +1,10 @@
 /** Reads the Compose project on this machine, and turns it into the request for a release. */
-import type { ApplyRequest, ReleaseRequest } from '../../shared/api-types/releases.ts'
+import { statSync } from 'node:fs'
+import type { ApplyRequest, ReleaseRequest, StackSpecs } from '../../shared/api-types/releases.ts'
 import type { PendingSettings } from '../../shared/api-types/stack-variables.ts'
 import { listImages } from '../../shared/compose/specs.ts'
 import { formatSize } from '../../shared/base/units.ts'
+import { basename } from '../../shared/compose/files.ts'
 import { loadComposeFiles, type ComposeFile, type Variables } from '../../shared/compose/load.ts'
 import { findNeededOverride, type NeededOverride } from '../../shared/compose/override.ts'
 import { listMountedDirectories } from '../../shared/compose/project-mounts.ts'
@@ -17,6 +19,7 @@ import { toLines } from '../output/releases.ts'
 import { registryAuthOf } from '../registry-auth.ts'
 import { describeCheckout, findLocalFiles } from './checkout.ts'
 import { formatCommand } from './consent.ts'
+import { toLocalPath } from './directory.ts'
 import { baseImageLogins, ProjectFiles } from './project-files.ts'
 import { stackParams } from './options.ts'
 import { TrackedFiles } from './repositories.ts'
@@ -66,7 +69,8 @@ export async function readProject(
     source ?? readSource(cli, options['composeFile'] as string[] | undefined),
   ])
   const delegation = Delegated === true ? toDelegation(specs.Specs) : undefined
-  const loading = { ...local, stackVariables, keptEnvFiles: specs.KeptEnvFiles, stack, delegation }
+  const wasLeftOut = (path: string): boolean => hasLeftOut(specs, path)
+  const loading = { ...local, stackVariables, keptEnvFiles: specs.KeptEnvFiles, stack, delegation, wasLeftOut }
   const loaded = editProject(loadComposeFiles(paths, loading), scope)
   if (typeof options['dataFrom'] === 'string') await warnOfVariables(cli, options['dataFrom'], stack, stackVariables)
   const [checkout, localFiles] = await Promise.all([describeCheckout(loaded, specs.Commit), findLocalFiles(loaded)])
@@ -112,6 +116,16 @@ export async function readProject(
     finalNote: paths.length === 0 ? adviseOnOverride(cli, findNeededOverride(loaded, loading)) : '',
     upload: () => files.upload(cli.client(), stack, { signal: cli.signal, onProgress: reportUpload(cli, options) }),
   }
+}
+
+/**
+ * Returns true if the previous deployment did not read this file, and the file has not changed since. The cluster knows
+ * nothing about such a file, so its time decides. Unlike the modification time, `ctime` also follows a rename.
+ */
+function hasLeftOut({ Sources = [], DeployedAt }: StackSpecs, path: string): boolean {
+  if (DeployedAt === undefined || Sources.some(({ Name }) => Name === basename(path))) return false
+  const status = statSync(toLocalPath(path), { throwIfNoEntry: false })
+  return status !== undefined && status.ctimeMs < Date.parse(DeployedAt)
 }
 
 function editProject(file: ComposeFile, scope: ProjectScope | undefined): ComposeFile {

@@ -16,6 +16,8 @@ export interface SearchOptions extends DocumentOptions {
   readonly envFiles?: readonly string[] | undefined
   /** The flag with which the user names a Compose file, for advice. Default: `-c`. */
   readonly fileFlag?: '-c' | '-f'
+  /** Says whether the user knows that the override file at an absolute path is left out. It then gets no note. */
+  readonly wasLeftOut?: (path: string) => boolean
 }
 
 /**
@@ -24,12 +26,13 @@ export interface SearchOptions extends DocumentOptions {
  *
  * @throws invalid-argument `compose-file` with the fact `isAbsent` if there is none
  */
-export function findComposeFiles({ directory, environment, projectDirectory = '.', fileFlag = '-c' }: SearchOptions): {
+export function findComposeFiles(options: SearchOptions): {
   readonly files: readonly string[]
   readonly notes: readonly string[]
   /** The file that Docker Compose would add. */
   readonly override?: string | undefined
 } {
+  const { directory, environment, projectDirectory = '.', fileFlag = '-c', wasLeftOut } = options
   const listed = environment['COMPOSE_FILE']?.split(environment['COMPOSE_PATH_SEPARATOR'] || ':').filter(Boolean) ?? []
   if (listed.length > 0) return { files: listed, notes: [`using ${listed.join(' and ')}, as COMPOSE_FILE says`] }
   const start = resolvePath(directory.workingDir, projectDirectory)
@@ -42,7 +45,8 @@ export function findComposeFiles({ directory, environment, projectDirectory = '.
     const [file, ...others] = existing(NAMES)
     if (file !== undefined) {
       const choice = others.length > 0 || at !== start ? [`using ${file}`] : []
-      const leftOut = existing(OVERRIDES).map(
+      const unmentioned = OVERRIDES.filter((name) => wasLeftOut?.(resolvePath(at, name)) !== true)
+      const leftOut = existing(unmentioned).map(
         (name) =>
           `${name} is left out, because it is usually for development; to use it, add ${fileFlag} ${file} ${fileFlag} ${name}`,
       )

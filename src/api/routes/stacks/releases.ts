@@ -94,7 +94,8 @@ export async function readSpecs(
   const versions = kept.filter(({ State, HasLiveChanges }) => State === 'complete' || HasLiveChanges)
   const { Commit } = versions.find((each) => each.Commit !== undefined) ?? {}
   const { Project } = effective.find((content) => content.Project) ?? {}
-  const deployed = contents[kept.findIndex(({ Origin }) => Origin === 'deploy')]
+  const deployment = kept.find(({ Origin }) => Origin === 'deploy')
+  const deployed = deployment && contents[kept.indexOf(deployment)]
   const names = [...new Set(volumes.flatMap(({ volume }) => (volume?.removing === false ? volume.name : [])))]
   const completed = contents
     .filter((_content, index) => kept[index]?.State === 'complete')
@@ -111,6 +112,7 @@ export async function readSpecs(
     ...(Commit !== undefined && { Commit }),
     ...(Project && { Project }),
     ...(deployed && { Sources: deployed.Sources, Uploads: listUploadDigests(deployed.Inputs) }),
+    ...(deployment && { DeployedAt: deployment.CreatedAt }),
     Volumes: names,
     FilledVolumes: names.filter((name) => used.has(name)),
     FeatureLevel: releases.featureLevel ?? 0,

@@ -75,6 +75,8 @@ export const StackSpecs = z.object({
   Sources: z.optional(z.array(ReleaseSource)),
   /** The digests of that deployment's build contexts and mounted files. */
   Uploads: z.optional(TEXTS),
+  /** When that deployment began. */
+  DeployedAt: z.optional(TIME),
 })
 export type StackSpecs = Infer<typeof StackSpecs>
 
