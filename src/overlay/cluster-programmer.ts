@@ -13,12 +13,12 @@ import type { ObservedLink } from './model/links.ts'
 import { WIREGUARD_LINK } from './model/names.ts'
 import { addressesOf } from './plan/desired.ts'
 import { findChangedEndpoints, shareUnchanged, type Endpoints } from './plan/cluster-groups.ts'
+import { toOwner } from './plan/held-objects.ts'
 import { hasLimitedPorts, meshPorts } from './plan/rules-input.ts'
 import type { NoticeKey, PlaneState } from './plane-state.ts'
 import type { PortHolder } from './port-holder.ts'
 import type { Programmer } from './programmer.ts'
 import { learnEncryption } from './host-settings.ts'
-import type { FlowsToEnd } from './model/steps.ts'
 import { StaleFlows } from './stale-flows.ts'
 import type { MeshPort } from './plan/model.ts'
 import { RecordSet } from './plan/record-set.ts'
@@ -40,6 +40,8 @@ const CONTAINER_RETRY_MS = 500
  * again.
  */
 const CONTAINER_TRIES = 5
+
+type Cluster = ClusterNetworkState | undefined
 
 export interface ClusterProgrammerOptions {
   readonly state: PlaneState
@@ -116,11 +118,37 @@ export class ClusterProgrammer {
     const before = state.cluster
     const next = shareUnchanged(before, desired)
     if (next === undefined || next.sequence < this.#programmed) this.#programmed = -1
-    const dead = state.noteEndedEndpoints(before, next, clock.monotonicMs())
-    const { earlier, later } = findChangedEndpoints(before, next)
-    this.#staleFlows.add({ dead, ...findMoves(before, earlier, later) }, { before, after: next, earlier, later })
+    const ended = state.noteEndedEndpoints(before, next, clock.monotonicMs())
+    this.#noteStaleFlows(before, next, new Set(ended))
     state.noteNewVips(next)
     state.setCluster(next)
+  }
+
+  #noteStaleFlows(before: Cluster, after: Cluster, ended: ReadonlySet<Endpoints[number]>): void {
+    const { earlier, later } = findChangedEndpoints(before, after)
+    const current = new RecordSet(['networkId', 'address'], later)
+    const toAddresses = (endpoints: Endpoints): string[] => endpoints.flatMap((each) => addressesOf(before, each))
+    this.#forEachOwner(earlier, (own) => {
+      const left = own.filter((each) => each.serving && current.get(each)?.serving !== true)
+      const flows = {
+        dead: toAddresses(own.filter((each) => ended.has(each))),
+        moved: toAddresses(left),
+        silent: toAddresses(left.filter((each) => current.get(each)?.silent === true)),
+      }
+      this.#staleFlows.add(flows, before, own)
+    })
+    this.#forEachOwner(later, (own) => this.#staleFlows.spare(after, own))
+  }
+
+  /**
+   * Passes the endpoints of one service after another. After a bug, the flows of that service are left to time out.
+   * Failing the change instead would also fail each later one, including the removal of that service.
+   */
+  #forEachOwner(endpoints: Endpoints, work: (own: Endpoints) => void): void {
+    for (const own of Map.groupBy(endpoints, (endpoint) => toOwner(endpoint).id).values()) {
+      const object = own[0] && toOwner(own[0])
+      this.#o.faults.attemptOnce({ part: 'ending of connections', object }, () => work(own))
+    }
   }
 
   /** Loads the last state of an earlier process, and the flows that it had not ended yet. */
@@ -301,20 +329,6 @@ export class ClusterProgrammer {
 
 /** Returns true for a failure of `programNow` that is recorded as a fault already. */
 export const isFault = (error: unknown): boolean => findBug(error) !== undefined || hasCode(error, 'network-failed')
-
-/** Returns the addresses of endpoints that were serving before and are not any more. */
-function findMoves(
-  before: ClusterNetworkState | undefined,
-  earlier: Endpoints,
-  later: Endpoints,
-): Omit<FlowsToEnd, 'dead'> {
-  const now = new RecordSet(['networkId', 'address'], later)
-  const left = earlier.filter((each) => each.serving && now.get(each)?.serving !== true)
-  return {
-    moved: left.flatMap((each) => addressesOf(before, each)),
-    silent: left.filter((each) => now.get(each)?.silent === true).flatMap((each) => addressesOf(before, each)),
-  }
-}
 
 function toBinding({ protocol, publishedPort, hostAddress = '' }: MeshPort): HostPortBinding {
   return { protocol, containerPort: publishedPort, hostAddress, hostPort: publishedPort }

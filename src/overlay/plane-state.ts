@@ -4,9 +4,9 @@ import { shortId } from '../shared/base/ids.ts'
 import type { ClusterNetworkState, NetworkDefinition, PlaneNotice } from './contract.ts'
 import { NameTable } from './dns/names.ts'
 import { addressPart } from '../shared/ipam/index.ts'
-import { addressesOf, clusterAddresses, type NetworkAddress, bridgeNameOf } from './plan/desired.ts'
+import { clusterAddresses, type NetworkAddress, bridgeNameOf } from './plan/desired.ts'
 import type { Model, SandboxRecord, TunnelKeys, UnroutedLinks } from './plan/model.ts'
-import { findChangedEndpoints } from './plan/cluster-groups.ts'
+import { findChangedEndpoints, type Endpoints } from './plan/cluster-groups.ts'
 import { PlanGuard, type GuardedModel } from './plan/guard.ts'
 import { DEFAULT_BRIDGE } from './model/names.ts'
 import type { PlaneStore } from './store.ts'
@@ -218,22 +218,22 @@ export class PlaneState {
   /**
    * Records the endpoints of `before` that are missing in `after`. Forgets addresses that are in use again.
    *
-   * @returns the addresses of the newly ended endpoints, whose flows must end
+   * @returns the newly ended endpoints, whose flows must end
    */
   noteEndedEndpoints(
     before: ClusterNetworkState | undefined,
     after: ClusterNetworkState | undefined,
     nowMs: number,
-  ): readonly string[] {
+  ): Endpoints {
     const { earlier, later } = findChangedEndpoints(before, after)
     const liveAddresses = clusterAddresses(later)
-    const died: string[] = []
+    const died: Endpoints[number][] = []
     for (const endpoint of earlier) {
       const entry = { networkId: endpoint.networkId, address: addressPart(endpoint.address), diedAtMs: nowMs }
       if (liveAddresses.has(entry) || this.#dead.has(entry)) continue
       this.#dead.add(entry)
       this.#deadByNetwork = undefined
-      died.push(...addressesOf(before, endpoint))
+      died.push(endpoint)
     }
     for (const entry of liveAddresses) this.#forgetEnded(entry)
     // This keeps the limit. The audit forgets the old ones in any case.

@@ -23,14 +23,6 @@ type Kind = (typeof KINDS)[number]
 
 const hasAddresses = (flows: Required<FlowsToEnd>): boolean => KINDS.some((kind) => flows[kind].length > 0)
 
-/** Two states of the cluster, with their endpoints at the addresses where they may differ. */
-export interface ClusterChange {
-  readonly before: ClusterNetworkState | undefined
-  readonly after: ClusterNetworkState | undefined
-  readonly earlier: Endpoints
-  readonly later: Endpoints
-}
-
 export interface StaleFlowsComponents {
   readonly state: PlaneState
   readonly kernel: Pick<Kernel, 'run'>
@@ -64,13 +56,20 @@ export class StaleFlows {
 
   /** Adds the flows that an earlier process has not ended. It is unknown where they are. */
   resume(flows: FlowsToEnd, cluster: ClusterNetworkState | undefined): void {
-    this.#add(flows, cluster, cluster?.endpoints ?? [])
+    this.add(flows, cluster, [])
+    this.spare(cluster, cluster?.endpoints ?? [])
     for (const kind of KINDS) for (const address of flows[kind] ?? []) this.#hostAddresses.set(address, this.#revision)
   }
 
-  /** Adds the flows that a new state ends. Spares the dead addresses that it uses again, also in a running search. */
-  add(flows: FlowsToEnd, { before, after, earlier, later }: ClusterChange): void {
-    this.#add(flows, after, later)
+  /**
+   * Adds the flows that a new state ends.
+   *
+   * @param earlier endpoints of the state `before`. They include those to which the flows lead
+   */
+  add(flows: FlowsToEnd, before: ClusterNetworkState | undefined, earlier: Endpoints): void {
+    this.#revision += 1
+    for (const kind of KINDS)
+      for (const address of flows[kind] ?? []) this.#addresses[kind].set(address, this.#revision)
     const lost = new Set([...flows.dead, ...(flows.silent ?? [])])
     for (const endpoint of earlier) {
       if (before === undefined || !lost.has(addressPart(endpoint.address))) continue
@@ -79,10 +78,8 @@ export class StaleFlows {
     }
   }
 
-  #add(flows: FlowsToEnd, cluster: ClusterNetworkState | undefined, endpoints: Endpoints): void {
-    this.#revision += 1
-    for (const kind of KINDS)
-      for (const address of flows[kind] ?? []) this.#addresses[kind].set(address, this.#revision)
+  /** Spares the dead addresses that these endpoints use again, also in a running search. Call this after `add`. */
+  spare(cluster: ClusterNetworkState | undefined, endpoints: Endpoints): void {
     const { dead } = this.#addresses
     if (dead.size === 0) return
     for (const endpoint of endpoints) for (const address of addressesOf(cluster, endpoint)) dead.delete(address)

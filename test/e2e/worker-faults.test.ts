@@ -39,6 +39,17 @@ const POINTS = {
   },
   vips: { file: 'src/overlay/plan/vips.ts', after: /function planNetwork\(.*\{/, object: 'sources.network?.name' },
   names: { file: 'src/overlay/dns/network-names.ts', after: /#addService\(service: .*\{/, object: 'service.name' },
+  targets: { file: 'src/overlay/plan/vips.ts', after: /function listTargets\(.*\{/, object: 'service.name' },
+  taskNames: {
+    file: 'src/overlay/dns/network-names.ts',
+    after: /function addEndpoint\(.*\{/,
+    object: "endpoint.name.split('.')[0]",
+  },
+  flows: {
+    file: 'src/overlay/plan/desired.ts',
+    after: /function addressesOf\([^]*?string\[\] \{/,
+    object: "endpoint.name.split('.')[0]",
+  },
   thread: { file: 'src/overlay/linux/executors.ts', after: /function execute\(.*\{/, object: 'step.do' },
   route: { file: 'src/shared/http-routes/link.ts', after: /#route\(source: .*\{/, object: 'source.name' },
   containment: {
@@ -238,6 +249,18 @@ test('a service whose names fail does not hold back the other services of its ne
   await m1.docker('service', 'rm', 'late')
 })
 
+test('a running service whose VIP and names fail after a restart keeps its VIP, and holds back no network', async () => {
+  const id = await untilServed('victim')
+  {
+    using _ = inject(['targets', 'taskNames'], 'victim')
+    await restartWorker()
+    await eventually('the fault', async () => /affects service victim, in the network setup/.test(await readStatus()))
+    await checkBystanders()
+    await checkVictim(id)
+  }
+  await untilNoFaults()
+})
+
 test('a route that fails keeps following its tasks, and so do the others', async () => {
   {
     using _ = inject(['route'], 'victim')
@@ -297,3 +320,15 @@ for (const point of ['containment', 'userIds', 'restorePoint', 'secondServer', '
     await m1.docker('stack', 'rm', stack)
     await untilRunning(`${stack}_web`, 0)
   })
+
+// This comes last, because nothing retries that work, so its fault stays listed.
+test('a service whose connections cannot be ended holds back no other, and can be removed', async () => {
+  using _ = inject(['flows'], 'victim')
+  const id = await untilServed('victim')
+  await w1.docker('kill', id)
+  await untilNamed('flows')
+  await untilServed('victim', id)
+  await m1.docker('service', 'rm', 'victim')
+  await untilRunning('victim', 0)
+  await checkBystanders()
+})

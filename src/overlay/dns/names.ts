@@ -39,6 +39,7 @@ export class NameTable {
    */
   constructor(model: Model, newVips: ReadonlySet<string> = new Set(), previous?: NameTable) {
     const { cluster } = model
+    const guard = guardOf(model)
     const localTasks = new Set(model.sandboxes.map(({ taskId }) => taskId))
     const localEndpoints = cluster?.endpoints.filter(({ taskId }) => localTasks.has(taskId)) ?? []
     for (const { taskId, stack, confined } of localEndpoints) {
@@ -59,8 +60,9 @@ export class NameTable {
         members: membersByNetwork.get(network.id) ?? [],
       }
       const known = previous === undefined ? undefined : previous.#networks.get(network.id)
-      const collect = () => (known && isSameData(known.sources, sources) ? known : new NetworkNames(sources))
-      const names = guardOf(model).attempt({ type: 'network', id: network.id }, collect) ?? known
+      const isCurrent = known?.guard === guard && isSameData(known.sources, sources)
+      const collect = () => (isCurrent ? known : new NetworkNames(sources, guard))
+      const names = guard.attempt({ type: 'network', id: network.id }, collect) ?? known
       if (names !== undefined) this.#networks.set(network.id, names)
     }
   }

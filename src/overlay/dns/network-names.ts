@@ -6,6 +6,8 @@ import { pairedAddress, pairOf, type SubnetPair } from '../../shared/ipam/ipv6.t
 import type { ClusterNetworkState, NetworkDefinition } from '../contract.ts'
 import { endpointAddresses, hasClusterAddresses, type EndpointRecord, type SandboxRecord } from '../plan/model.ts'
 import { backendsOf, blocksOf, endpointsAt, type Endpoints } from '../plan/cluster-groups.ts'
+import type { PlanGuard } from '../plan/guard.ts'
+import { toOwner } from '../plan/held-objects.ts'
 
 /** Docker's time to live for names whose address does not change. */
 export const STABLE_TTL_S = 600
@@ -82,17 +84,21 @@ class NameIndex {
   }
 }
 
+function indexBlock(block: Endpoints, network: NetworkDefinition, guard: PlanGuard): NameIndex {
+  const index = new NameIndex(network)
+  for (const endpoint of block) guard.attempt(toOwner(endpoint), () => addEndpoint(index, endpoint))
+  return index
+}
+
 /** Returns a function that indexes each block of the network's endpoints only once. */
-const blockIndexerOf = memoize((network: NetworkDefinition) =>
-  memoize((block: Endpoints) => {
-    const index = new NameIndex(network)
-    for (const endpoint of block) addEndpoint(index, endpoint)
-    return index
-  }),
+const blockIndexerOf = memoize((guard: PlanGuard) =>
+  memoize((network: NetworkDefinition) => memoize((block: Endpoints) => indexBlock(block, network, guard))),
 )
 
+/** A held service whose names throw has none, so that the other services of the network keep theirs. */
 export class NetworkNames {
   readonly sources: NameSources
+  readonly guard: PlanGuard
   readonly name: string
   /** By the ids of the tasks on this node. */
   readonly ownNames = new Map<string, OwnNames>()
@@ -100,14 +106,16 @@ export class NetworkNames {
   readonly #ofMembers: NameIndex
   readonly #indexes: readonly NameIndex[]
 
-  constructor(sources: NameSources) {
+  constructor(sources: NameSources, guard: PlanGuard) {
     const { network, services, endpoints, members } = sources
     this.sources = sources
+    this.guard = guard
     this.name = network.name.toLowerCase()
     this.#ofServices = new NameIndex(network)
     this.#ofMembers = new NameIndex(network)
-    this.#indexes = [this.#ofServices, ...blocksOf(endpoints).map(blockIndexerOf(network)), this.#ofMembers]
-    for (const service of services) this.#addService(service)
+    this.#indexes = [this.#ofServices, ...blocksOf(endpoints).map(blockIndexerOf(guard)(network)), this.#ofMembers]
+    for (const service of services)
+      guard.attempt({ type: 'service', id: service.serviceId }, () => this.#addService(service))
     for (const member of members) this.#addMember(member)
     this.#addOwnNames()
   }

@@ -21,7 +21,11 @@ export interface Holds {
   readonly usedIds: ReadonlySet<string>
 }
 
-const ownerOf = ({ serviceId, taskId }: Endpoints[number]): string => serviceId || taskId
+/** Returns the object that is held for an endpoint: its service, or the task of a standalone container. */
+export const toOwner = ({ serviceId, taskId }: Endpoints[number]): FaultObject =>
+  serviceId === '' ? { type: 'task', id: taskId } : { type: 'service', id: serviceId }
+
+const ownerOf = (endpoint: Endpoints[number]): string => toOwner(endpoint).id
 const toEndpointKey = ({ taskId, networkId, address }: Endpoints[number]): string => `${taskId} ${networkId} ${address}`
 const toPortKey = ({ protocol, publishedPort }: ClusterPort): string => `${publishedPort}/${protocol}`
 
@@ -94,7 +98,7 @@ function groupByObject(cluster: Cluster): ReadonlyMap<string, readonly { object:
   const entries = [
     ...[...networks, ...templates].map((item) => entry('network', item.id, item)),
     ...services.map((item) => entry('service', item.serviceId, item)),
-    ...endpoints.map((item) => entry(item.serviceId === '' ? 'task' : 'service', ownerOf(item), item)),
+    ...endpoints.map((item) => ({ object: toOwner(item), item })),
   ]
   return Map.groupBy(entries, ({ object }) => object.id)
 }

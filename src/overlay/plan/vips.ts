@@ -1,5 +1,6 @@
 /** Provides the VIPs that a container sees. The rules of each VIP are created once and shared by all containers. */
 import { networkFailed, type ClusterNetworkState, type NetworkDefinition } from '../contract.ts'
+import { addressPart } from '../../shared/ipam/cidr.ts'
 import { pairedAddress, pairOf, type SubnetPair } from '../../shared/ipam/ipv6.ts'
 import { balanceRules } from '../rules/balance.ts'
 import type { RulesVip } from '../rules/container.ts'
@@ -73,7 +74,8 @@ export class VipTable {
     for (const [id, services] of groupServices(cluster)) {
       const sources = { network: networks.get(id), services, endpoints: endpointsOn(cluster, id) }
       const known = this.#byNetwork.get(id)
-      const plan = () => (known && isSameData(known.sources, sources) ? known : planNetwork(sources, known))
+      const isCurrent = guard === this.#guard && isSameData(known?.sources, sources)
+      const plan = () => (known && isCurrent ? known : planNetwork(sources, known, guard))
       const vips = guard.attempt({ type: 'network', id }, plan) ?? known
       if (vips !== undefined) byNetwork.set(id, vips)
     }
@@ -84,10 +86,13 @@ export class VipTable {
   }
 }
 
-function planNetwork(sources: VipSources, before: NetworkVips | undefined): NetworkVips {
+function planNetwork(sources: VipSources, before: NetworkVips | undefined, guard: PlanGuard): NetworkVips {
   const { network, services, endpoints } = sources
   const pair = network?.ipv6 === true ? pairOf(network.subnets) : undefined
-  const targets = services.flatMap((service) => listTargets(service, endpoints))
+  const targets = services.flatMap((service) => {
+    const object = { type: 'service', id: service.serviceId } as const
+    return guard.attempt(object, () => listTargets(service, endpoints)) ?? listBareTargets(service, endpoints)
+  })
   const rules = targets.map((target) => {
     const known = before?.rules.get(target.address)
     return known && isSameData(known.target, target) ? known : vipRules(target, pair)
@@ -115,6 +120,16 @@ function listTargets(service: Services[number], endpoints: Endpoints): readonly 
     if (isVacant || substitutes.length > 0) targets.push({ address, backends: substitutes, isSlotAddress: true })
   }
   return targets
+}
+
+/** Keeps the VIP of a service for which `listTargets` throws. It shares no code with that function. */
+function listBareTargets(
+  { mode, virtualAddress = '', serviceId }: Services[number],
+  all: Endpoints,
+): readonly Target[] {
+  if (mode !== 'vip' || virtualAddress === '') return []
+  const serving = all.filter((endpoint) => endpoint.serviceId === serviceId && endpoint.serving)
+  return [{ address: virtualAddress, backends: serving.map(({ address }) => addressPart(address)).sort() }]
 }
 
 function vipRules(target: Target, pair: SubnetPair | undefined): VipRules {

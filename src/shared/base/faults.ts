@@ -141,16 +141,25 @@ export class Faults {
     }
   }
 
+  /**
+   * Runs synchronous work that nobody repeats. A bug in it is noted.
+   *
+   * @returns undefined after a bug
+   * @throws the other errors of the work
+   */
+  attemptOnce<T>(site: FaultSite, work: () => T): T | undefined {
+    try {
+      return work()
+    } catch (error) {
+      if (!isBug(error)) throw error
+      this.note(site, error)
+      return undefined
+    }
+  }
+
   /** Calls each listener. A bug in one of them is noted, and affects neither the others nor the caller. */
   notify<Event>(part: string, listeners: Iterable<(event: Event) => void>, event: Event): void {
-    for (const listener of listeners) {
-      try {
-        listener(event)
-      } catch (error) {
-        if (!isBug(error)) throw error
-        this.note({ part }, error)
-      }
-    }
+    for (const listener of listeners) this.attemptOnce({ part }, () => listener(event))
   }
 
   /** Returns the current faults, oldest first. */

@@ -34,7 +34,7 @@ function createNode(failures = 0) {
       address = ADDRESS,
     ): void {
       const earlier = [{ ...place, address: `${address}/24` }] as unknown as ClusterNetworkState['endpoints']
-      flows.add({ ...NO_FLOWS, ...lost }, { before: CLUSTER, after: CLUSTER, earlier, later: [] })
+      flows.add({ ...NO_FLOWS, ...lost }, CLUSTER, earlier)
     },
     async countSearches(): Promise<number> {
       flows.end(flows.revision)
