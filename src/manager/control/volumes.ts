@@ -1,11 +1,11 @@
 /** Handlers for volumes. */
-import type {
-  GetRequest,
-  ListRequest,
-  MoveVolumeRequest,
-  RemoveRequest,
+import {
   VolumeDetails,
-  VolumeList,
+  type GetRequest,
+  type ListRequest,
+  type MoveVolumeRequest,
+  type RemoveRequest,
+  type VolumeList,
 } from '../../../proto/gen/control.ts'
 import { NodeState, TaskState, type Volume } from '../../../proto/gen/objects.ts'
 import { readDate } from '../../shared/base/dates.ts'
@@ -45,6 +45,13 @@ export function volumeHandlers({ store, wholeStore = store, clock, random, repli
       }
     }
   }
+  /** Clients inspect a volume to remove it, which must work during a bug. The stand-in assumes the worst. */
+  const describe = (view: ReadView, volume: Volume): VolumeDetails => {
+    const site = { part: 'description of volumes', object: { type: 'volume', id: volume.id } } as const
+    const status = 'unknown, because of a bug in Essaim'
+    const details = store.faults.attemptOnce(site, () => toDetails(view, volume))
+    return details ?? { ...VolumeDetails.create({ status, inUse: true, mustMove: true }), volume }
+  }
   return {
     async listVolumes(request: ListRequest): Promise<VolumeList> {
       const filters = new ListFilters(request, FILTER_KEYS)
@@ -52,14 +59,14 @@ export function volumeHandlers({ store, wholeStore = store, clock, random, repli
     },
 
     async getVolume({ reference }: GetRequest): Promise<VolumeDetails> {
-      return store.view((view) => withSafety(view)(toDetails(view, findVolume(view, reference))))
+      return store.view((view) => withSafety(view)(describe(view, findVolume(view, reference))))
     },
 
     /** Resolves when the removal is recorded. The volume is listed until its node has deleted the data. */
     async removeVolume({ reference, force }: RemoveRequest, { signal }: CallContext): Promise<VolumeDetails> {
       return await store.update((view) => {
         const volume = findVolume(view, reference)
-        const details = toDetails(view, volume)
+        const details = describe(view, volume)
         removeVolume(view, volume, force)
         return details
       }, signal)
