@@ -71,6 +71,13 @@ export const SPECIAL_ERROR_POINTS = {
   'looking for an earlier database': at('volumes/places.ts', 'findEarlierDatabase', 'task.serviceId', 'scheduler loop'),
   'applying a task on its node': at('../worker/tasks/task-set.ts', '#apply', 'task.serviceId', 'task runner'),
   'recording addresses': at('allocator/follow.ts', '#setService', 'service.id', 'allocator loop'),
+  'marking the dependents of a task': at(
+    'allocator/follow.ts',
+    'freesPorts',
+    'object.serviceId',
+    'listener of the allocator loop',
+  ),
+  'describing a volume': at('volumes/moves.ts', 'needsMove', 'volume.id', 'description of volumes', 'volume'),
   'reading subnets': at('allocator/networks.ts', 'prefixesOf', 'network.id', 'allocator loop', 'network'),
   'an index': at('store/indexes.ts', 'serviceReferences', 'service.spec?.annotations?.name', 'indexes of the store'),
   'an index of tasks': at('facts/published-ports.ts', 'listBoundPortKeys', 'task.serviceId', 'indexes of the store'),

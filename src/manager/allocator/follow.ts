@@ -50,6 +50,7 @@ export class Follower {
     this.allocations.resume(ended.flatMap(({ networks }) => holdingsOf(networks)))
   }
 
+  /** Records the addresses of the changed object. */
   take(change: Change): void {
     const removed = change.type === 'remove'
     switch (change.kind) {
@@ -64,13 +65,24 @@ export class Follower {
       case 'service':
         if (removed) this.#removeService(change.object as Service)
         else this.#setService(change.object as Service, change.previous as Service | undefined)
+        return
+      case 'task':
+        if (removed) this.#removeTask(change.object as Task)
+        else this.#setTask(change.object as Task)
+        return
+      default:
+    }
+  }
+
+  /** Marks the other objects that the change may concern for the next round. Call this after `take`. */
+  markDependents(change: Change): void {
+    switch (change.kind) {
+      case 'service':
         if (changesLogins(change as Change<'service'>)) this.#checkAllServices()
         return
       case 'task':
         this.#checkSlotsOf(change.object as Task)
         if (freesPorts(change as Change<'task'>)) this.#retryPorts()
-        if (removed) this.#removeTask(change.object as Task)
-        else this.#setTask(change.object as Task)
         return
       case 'cluster':
         if (concernsAllServices(change as Change<'cluster'>)) this.#checkAllServices()
@@ -80,6 +92,12 @@ export class Follower {
         return
       default:
     }
+  }
+
+  /** Marks all that `markDependents` could have marked. */
+  markAll(): void {
+    this.#checkAllServices()
+    this.#checkAllSlots()
   }
 
   /** Makes a task wait until the network or service `key` changes. */

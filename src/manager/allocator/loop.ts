@@ -108,11 +108,19 @@ class AllocatorLoop extends RoundLoop {
   #take(change: Change): boolean {
     try {
       this.#follower.take(change)
-      return true
     } catch (error) {
       this.rebuild(toFaultObject(change.kind, change.object.id), error)
       return false
     }
+    try {
+      this.#follower.markDependents(change)
+    } catch (error) {
+      // No address is at risk here, so the allocator goes on.
+      const object = toFaultObject(change.kind, change.object.id)
+      this.#store.faults.note({ part: 'listener of the allocator loop', object }, error)
+      this.#follower.markAll()
+    }
+    return true
   }
 
   protected override retry({ type, id }: FaultObject): void {

@@ -189,6 +189,32 @@ test('an allocator that cannot record the addresses of a service gives out none,
   assert.deepEqual(scene.checkers.violations, [])
 })
 
+test('the allocator goes on after an error that puts no address at risk', async () => {
+  using _ = expectFaults()
+  const scene = await FaultScene.open()
+  using _error = inject('marking the dependents of a task', scene.idOf('service'))
+  await scene.restartManagers()
+  await scene.scale('victim_web', 3)
+  await scene.assertOthersWork()
+  assert.equal(scene.countReady('victim_web'), 3)
+  assert.match((await scene.listBugs()).join(), /service victim_web, in the listener of the allocator loop/)
+})
+
+test('a volume that cannot be described counts as used, and can be removed once it is not', async () => {
+  using _ = expectFaults()
+  const scene = await FaultScene.open()
+  const request = { reference: scene.idOf('volume'), force: false }
+  using _error = inject('describing a volume', request.reference)
+  const details = await scene.ask(ControlService.getVolume, request)
+  assert.partialDeepStrictEqual(details, { inUse: true, mustMove: true })
+  await assert.rejects(scene.ask(ControlService.removeVolume, request), { code: 'volume-in-use' })
+  await scene.remove('victim_db')
+  await scene.run(RECOVERY_MS)
+  await scene.ask(ControlService.removeVolume, request)
+  await scene.run(RECOVERY_MS)
+  assert.deepEqual(scene.view.byName('volume', 'victim_data'), [])
+})
+
 test('no subnet is given out while those of one network cannot be read, and status names that network', async () => {
   using _ = expectFaults()
   const scene = await FaultScene.open()
