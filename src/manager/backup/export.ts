@@ -1,6 +1,6 @@
 /** Collects what `essaim stack export --output` needs to know about a stack. Pure. */
 import { VolumeSource, type StackExportPlan } from '../../../proto/gen/backup.ts'
-import { DependencyCondition, ReleaseState } from '../../../proto/gen/objects.ts'
+import { DependencyCondition } from '../../../proto/gen/objects.ts'
 import type { Mount, ReleaseService, Service, ServiceSpec, Volume } from '../../../proto/gen/objects.ts'
 import type { ExportedService, StackExport } from '../../shared/api-types/stack-export.ts'
 import { failedPrecondition, notFound } from '../../shared/base/errors.ts'
@@ -8,6 +8,7 @@ import { ownerOf, stackOf } from '../../shared/base/stack-labels.ts'
 import { findPublicContainerName } from '../../shared/service-spec/compose-names.ts'
 import { SERVICE } from '../../shared/service-spec/service.ts'
 import { withReplicaHostname } from '../identity/index.ts'
+import { listEffectiveReleases } from '../facts/effective-releases.ts'
 import { containerOf, isJobMode } from '../facts/service-state.ts'
 import type { ReadView } from '../store/index.ts'
 import { hasFinished } from '../task-rules/ended.ts'
@@ -62,10 +63,9 @@ function listMounted(users: VolumeUsers, service: Service, mount: Mount): readon
   return [...users.keys()].filter(({ name, labels }) => name === mount.source && ownerOf(labels) === stack)
 }
 
-/** Returns the services of the newest complete release. */
+/** Returns the services of the newest release that has left its code in place. */
 function listReleased(view: ReadView, stack: string): readonly ReleaseService[] {
-  const complete = view.byName('release', stack).filter(({ state }) => state === ReleaseState.COMPLETE)
-  const [newest] = complete.sort((a, b) => b.number - a.number)
+  const [newest] = listEffectiveReleases(view, stack)
   return (newest && view.get('releaseContent', newest.id)?.services) ?? []
 }
 

@@ -1,6 +1,7 @@
 /** Lists the images that a restored cluster may need. Pure. */
 import { ImageNeed, type ServiceImage } from '../../../proto/gen/backup.ts'
-import { ReleaseState, type Release, type ServiceSpec } from '../../../proto/gen/objects.ts'
+import type { Release, ServiceSpec } from '../../../proto/gen/objects.ts'
+import { isEffective } from '../facts/effective-releases.ts'
 import { containerOf } from '../facts/service-state.ts'
 import type { ReadView } from '../store/index.ts'
 import { IMAGE_REPOSITORY } from './coverage.ts'
@@ -10,7 +11,7 @@ import { imagesOfMount } from '../../shared/service-spec/mounts.ts'
 export function listNeededImages(view: ReadView): readonly ServiceImage[] {
   const services = [...view.list('service')]
   const releases = [...view.list('release')]
-    .filter(({ state }) => state === ReleaseState.COMPLETE)
+    .filter(isEffective)
     .sort((left, right) => (right.meta?.createdAtMs ?? 0) - (left.meta?.createdAtMs ?? 0))
   const uses = [
     ...services.flatMap(({ spec }) => listImages(spec, ImageNeed.RUNS)),

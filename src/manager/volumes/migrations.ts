@@ -1,7 +1,8 @@
 /** Compares the migrations that a stack's code expects with those that have run on its data. Pure. */
-import { DependencyCondition, ReleaseState, StepKind, StepState } from '../../../proto/gen/objects.ts'
+import { DependencyCondition, StepKind, StepState } from '../../../proto/gen/objects.ts'
 import type { DataOrigin, DataOrigin_Migration, Release, Volume } from '../../../proto/gen/objects.ts'
 import type { ReleaseDependency, ReleaseService } from '../../../proto/gen/objects.ts'
+import { listEffectiveReleases } from '../facts/effective-releases.ts'
 import { defineIndex, type ReadView } from '../store/index.ts'
 import { runsDatabase } from './databases.ts'
 import { servicesUsing } from './mounts.ts'
@@ -32,16 +33,6 @@ export function listMigrationRuns(view: ReadView, { id, number, steps }: Release
       startedAtMs,
       completed: state === StepState.DONE,
     }))
-}
-
-/** Returns the stack's releases that have left their code in place, even after a failure. The newest comes first. */
-function listEffectiveReleases(view: ReadView, stack: string): readonly Release[] {
-  const isEffective = ({ state, skipsRollback }: Release): boolean =>
-    state === ReleaseState.COMPLETE || (state === ReleaseState.FAILED && skipsRollback === true)
-  return view
-    .byName('release', stack)
-    .filter(isEffective)
-    .sort((a, b) => b.number - a.number)
 }
 
 /**

@@ -11,6 +11,7 @@ import { ADMIN } from '../../../shared/access/index.ts'
 import { imagesIn } from '../../../shared/service-spec/lookups.ts'
 import { digestIn, toUploadScope } from '../../../shared/releases/built-images.ts'
 import { listUploadDigests } from '../../../shared/releases/uploads.ts'
+import { isEffective } from '../../facts/effective-releases.ts'
 import type { ReadView } from '../../store/index.ts'
 import type { ReleaseInputs } from '../../../shared/api-types/releases.ts'
 import { listKeepingManagers, listKeepingWorkers, listRunners } from './nodes.ts'
@@ -65,24 +66,30 @@ export function listSpare(view: ReadView): Pick<KeptImages, 'spareImages' | 'spa
 }
 
 /**
- * Returns the releases of a stack whose images must not be deleted. These are the releases in progress, the current
- * release, and the earlier complete releases back to the last one with different images.
+ * Returns the releases of a stack whose images must not be deleted. A rollback may return to the last complete release,
+ * or to one that only a side service has failed.
  */
 function listNeededReleases(view: ReadView, releases: readonly Release[]): readonly Release[] {
   const open = releases.filter(({ state }) => state === ReleaseState.RUNNING || state === ReleaseState.REVERTING)
   const complete = releases.filter(({ state }) => state === ReleaseState.COMPLETE)
-  const [running, ...earlier] = complete.sort((a, b) => b.number - a.number)
-  if (running === undefined) return open
+  return [...open, ...selectLastVersions(view, complete), ...selectLastVersions(view, releases.filter(isEffective))]
+}
+
+/** Returns the newest of the releases, and the earlier ones back to the last one with different images. */
+function selectLastVersions(view: ReadView, releases: readonly Release[]): readonly Release[] {
+  const newestFirst = releases.toSorted((a, b) => b.number - a.number)
+  const [running, ...earlier] = newestFirst
+  if (running === undefined) return []
   const listImages = (release: Release): readonly string[] => listReleaseSpecs(view, release).flatMap(listPinnedImages)
   // A rollback does not return to the release of a build or a command.
-  const deployed = complete.filter(({ origin }) => origin !== ReleaseOrigin.BUILD && origin !== ReleaseOrigin.RUN)
+  const deployed = newestFirst.filter(({ origin }) => origin !== ReleaseOrigin.BUILD && origin !== ReleaseOrigin.RUN)
   const runningImages = listImages(deployed[0] ?? running)
   const lastGood = earlier.findIndex(
     (release) => deployed.includes(release) && listImages(release).some((image) => !runningImages.includes(image)),
   )
   // Keep the releases in between too. A release that only scaled a service has no builds, so the base images are
   // recorded in an earlier release.
-  return [...open, running, ...(lastGood === -1 ? earlier : earlier.slice(0, lastGood + 1))]
+  return [running, ...(lastGood === -1 ? earlier : earlier.slice(0, lastGood + 1))]
 }
 
 function listUploads(view: ReadView, { id }: Release): readonly string[] {

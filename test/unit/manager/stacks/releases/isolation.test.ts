@@ -4,6 +4,9 @@ import { test } from 'node:test'
 import { ControlService } from '../../../../../proto/gen/control.ts'
 import { FailureAction, Maintenance } from '../../../../../proto/gen/objects.ts'
 import { StackActionRequest } from '../../../../../proto/gen/stops.ts'
+import { listNeededImages } from '../../../../../src/manager/backup/images.ts'
+import { planStackExport } from '../../../../../src/manager/backup/export.ts'
+import { listSpare } from '../../../../../src/manager/stacks/images/kept.ts'
 import type { Release } from '../../../../../src/shared/api-types/releases.ts'
 import { ReleaseScene, toRollback, type ServiceSketch, type StackSketch } from '../../../../sim/release-scene.ts'
 import { keepCrashing, stepsOf } from './shop.ts'
@@ -254,6 +257,24 @@ test('the configs of a release that only a side service has failed are kept for 
     await scene.deploy({ ...site({ exporter: CRASHES, web: { config: 'shop_page' } }), configs: { shop_page: page } })
   await scene.deploy({ ...site({ web: { config: 'shop_page' } }), configs: { shop_page: 'four' } })
   assert.equal((await scene.deploy(await scene.accept(toRollback(1), 'incomplete-release'))).RollbackTo, 1)
+})
+
+test('the images of releases that only a side service has failed are backed up, and kept for a rollback', async () => {
+  const scene = await ReleaseScene.start()
+  const digests = ['1', '2', '3'].map((digit) => `sha256:${digit.repeat(64)}`)
+  const images = digests.map((digest) => `app:1@${digest}`)
+  for (const image of images) await scene.deploy(site({ exporter: CRASHES, web: { image } }))
+  // The service's own previous spec now has the newest image too.
+  await scene.deploy(site({ exporter: CRASHES, web: { image: images[2]!, args: ['changed'] } }))
+  assert.deepEqual(listSpare(scene.view).spareImages, digests.slice(0, 1))
+  const backedUp = listNeededImages(scene.view).map(({ reference }) => reference)
+  assert.deepEqual(new Set(images).difference(new Set(backedUp)), new Set())
+})
+
+test('the export of a stack whose side service has failed each release has its dependencies', async () => {
+  const scene = await ReleaseScene.start()
+  await scene.deploy(site({ exporter: CRASHES }))
+  assert.match(planStackExport(scene.view, 'shop').json, /"DependsOn":\[\{"Service":"shop_search"/)
 })
 
 test('a rollback asks before it brings back a side service that has been repaired since', async () => {
