@@ -1,6 +1,6 @@
 /**
  * The only manual work that the cluster may need. The operator unlocks managers, undoes what users did to nodes, and
- * follows the advice of `docker info` for a corrupt Raft log. The operator never restarts a daemon or touches a file.
+ * follows the advice of `docker info` for a corrupt Raft log or container. The operator never restarts a daemon or touches a file.
  */
 import { DOCKER, runCommand } from '../kit/cluster.ts'
 import { ABSENT, PRESENT } from './ledger.ts'
@@ -53,6 +53,9 @@ export async function operate(world: World, manager: Machine): Promise<void> {
   await world.onEach(async (machine) => {
     for (const { Id, Labels } of await containersOf(machine))
       if (!(TASK_LABEL in Labels)) await machine.docker('rm', '--force', Id)
+    const { Warnings } = await machine.get<{ readonly Warnings: readonly string[] | null }>('/info')
+    for (const id of Warnings?.join().match(/(?<=run "docker rm -f )\w+/g) ?? [])
+      await world.command(machine, 'rm', '--force', id)
   })
 }
 

@@ -137,6 +137,38 @@ describe('failed system calls', NEEDS_INJECTOR, () => {
     await host.docker('volume', 'create', 'share')
   })
 
+  test('a quarantined container keeps its node from neither reporting nor backing up volumes', async () => {
+    const serve = (name: string) =>
+      host.docker(
+        'service',
+        'create',
+        '--quiet',
+        '--no-resolve-image',
+        '--name',
+        name,
+        '--mount',
+        `source=${name},target=/data`,
+        IMAGE,
+      )
+    const stopped = await host.docker('create', IMAGE)
+    await host.docker('volume', 'create', 'reserved')
+    await host.killDaemon('SIGKILL')
+    const file = join(host.dataRoot, 'containers', stopped, 'container.jsonl')
+    writeFileSync(file, readFileSync(file, 'utf8').replaceAll('"status"', '"stbtus"'))
+    await host.startDaemon()
+    await warns(new RegExp(`docker rm -f ${stopped.slice(0, 12)}`))
+
+    // The task of a new volume starts only after the node has reported that volume.
+    for (const name of ['reserved', 'fresh']) await serve(name)
+    await essaim(host, 'backup', 'enable', '--to', join(host.host.stateDir, 'backups'))
+    await essaim(host, 'backup', 'now', 'reserved')
+
+    await essaim(host, 'backup', 'disable')
+    await host.docker('rm', '-f', stopped)
+    await host.docker('service', 'rm', 'reserved', 'fresh')
+    await heals()
+  })
+
   test('bad records of networks and replication keep neither essaimd nor other containers down', async () => {
     await host.docker('network', 'create', 'kept')
     const victim = await host.docker('run', '--detach', '--network=kept', IMAGE)

@@ -1,6 +1,6 @@
 /** Creates the volume driver `replicated`, and connects it with the engine, the agent and the leader. */
 import { LeasesService, type RenewResponse } from '../../../proto/gen/replication.ts'
-import { hasClass } from '../../shared/base/errors.ts'
+import { hasClass, hasCode } from '../../shared/base/errors.ts'
 import type { ContainerEngine } from '../../engine/index.ts'
 import type { NetworkPlane } from '../../overlay/index.ts'
 import type { WriteProbe } from '../../shared/base/write-probe.ts'
@@ -107,6 +107,8 @@ async function describeContainer(engine: ContainerEngine, id: string): Promise<C
     return { isRunning: State.Running, escapesFence }
   } catch (error) {
     if (hasClass(error, 'not-found')) return undefined
+    // Assume the worst of this container. An error would keep the fences of all others from being renewed.
+    if (hasCode(error, 'record-quarantined')) return { isRunning: engine.hasUnknownRun(), escapesFence: true }
     throw error
   }
 }

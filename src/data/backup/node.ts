@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { isUtf8 } from 'node:buffer'
 import { DumpReader } from '../../../proto/gen/backup.ts'
-import { failedPrecondition, hasClass, ignoreNotFound, unavailable } from '../../shared/base/errors.ts'
+import { failedPrecondition, hasClass, hasCode, ignoreNotFound, unavailable } from '../../shared/base/errors.ts'
 import type { StrayData } from '../../shared/volumes/volume-notices.ts'
 import type { PeerContext, Peers, RequestOf } from '../../shared/peer/index.ts'
 import type { ImageService } from '../../runtime/image/index.ts'
@@ -70,8 +70,10 @@ export async function saveVolumes(
 /** Finds data that a running container writes next to this volume's mount point, where the backup misses it. */
 async function findStray({ disk, engine }: BackupNodeComponents, name: string): Promise<StrayData | null> {
   for (const id of disk.find(name)?.referrers ?? []) {
-    // The container may be removed meanwhile.
-    const container = await engine.inspect(id).catch(ignoreNotFound)
+    // The container may be quarantined, or be removed meanwhile.
+    const container = await engine.inspect(id).catch((error: unknown) => {
+      return hasCode(error, 'record-quarantined') ? undefined : ignoreNotFound(error)
+    })
     // eslint-disable-next-line essaim/no-discarded-errors -- a missing warning must not fail the backup
     const stray = container?.State.Running ? await engine.findStrayData(id).catch(() => undefined) : undefined
     if (stray && container?.Mounts.some(({ Name, Destination }) => Name === name && Destination === stray.mount))

@@ -42,6 +42,7 @@ export interface VolumeComponents {
   report(report: VolumeReport, signal: AbortSignal): Promise<unknown>
   /**
    * Returns false for a container that a user has created; undefined for a container that is being created or removed.
+   * @throws failed-precondition `record-quarantined`
    */
   isTaskContainer(containerId: string): Promise<boolean | undefined>
   /** As `ContainerEngine.nameVolume`. Also returns false if the container no longer exists. */

@@ -279,13 +279,13 @@ export class NodeVolumes implements VolumeAccess {
   }
 
   async #report(signal: AbortSignal): Promise<void> {
-    await this.#classifyContainers()
+    const foreignIds = await this.#findForeignContainers()
     const pass = this.#reportFaults.beginPass()
     const view = this.#view(pass)
     if (view === undefined) return
     const facts = {
       sizeOf: (volume: LiveVolume) => this.#sizes.of(volume),
-      hasContainers: ({ referrers }: LiveVolume) => referrers.some((id) => this.#isTask.get(id) === false),
+      hasContainers: ({ referrers }: LiveVolume) => referrers.some((id) => foreignIds.has(id)),
       isForeign: ({ id }: Volume) => this.#uncreated.get(id) === 'foreign',
       lockFailure: ({ name }: LiveVolume, operationId: string) => {
         const failure = this.#unlocked.get(name)
@@ -312,14 +312,25 @@ export class NodeVolumes implements VolumeAccess {
     }
   }
 
-  async #classifyContainers(): Promise<void> {
+  /**
+   * Returns the containers that have a volume, and belong to no task. A quarantined one may be such a container, so
+   * its volumes stay on this node until its record can be read.
+   */
+  async #findForeignContainers(): Promise<ReadonlySet<string>> {
     const known = new Map<string, boolean>()
-    for (const { referrers } of this.#components.disk.live())
-      for (const id of referrers) {
+    const foreignIds = new Set<string>()
+    for (const id of new Set(this.#components.disk.live().flatMap(({ referrers }) => referrers))) {
+      try {
         const isTask = this.#isTask.get(id) ?? (await this.#components.isTaskContainer(id))
         if (isTask !== undefined) known.set(id, isTask)
+        if (isTask === false) foreignIds.add(id)
+      } catch (error) {
+        if (!hasCode(error, 'record-quarantined')) throw error
+        foreignIds.add(id)
       }
+    }
     this.#isTask = known
+    return foreignIds
   }
 }
 
