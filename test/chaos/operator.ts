@@ -1,6 +1,7 @@
 /**
  * The only manual work that the cluster may need. The operator unlocks managers, undoes what users did to nodes, and
- * follows the advice of `docker info` for a corrupt Raft log or container. The operator never restarts a daemon or touches a file.
+ * follows the advice of `docker info` for a corrupt Raft log or container. The operator never restarts a daemon or
+ * touches a file.
  */
 import { DOCKER, runCommand } from '../kit/cluster.ts'
 import { ABSENT, PRESENT } from './ledger.ts'

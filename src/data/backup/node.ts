@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { isUtf8 } from 'node:buffer'
 import { DumpReader } from '../../../proto/gen/backup.ts'
-import { failedPrecondition, hasClass, hasCode, ignoreNotFound, unavailable } from '../../shared/base/errors.ts'
+import { failedPrecondition, hasClass, hasCode, unavailable } from '../../shared/base/errors.ts'
 import type { StrayData } from '../../shared/volumes/volume-notices.ts'
 import type { PeerContext, Peers, RequestOf } from '../../shared/peer/index.ts'
 import type { ImageService } from '../../runtime/image/index.ts'
@@ -72,7 +72,8 @@ async function findStray({ disk, engine }: BackupNodeComponents, name: string): 
   for (const id of disk.find(name)?.referrers ?? []) {
     // The container may be quarantined, or be removed meanwhile.
     const container = await engine.inspect(id).catch((error: unknown) => {
-      return hasCode(error, 'record-quarantined') ? undefined : ignoreNotFound(error)
+      if (!hasClass(error, 'not-found') && !hasCode(error, 'record-quarantined')) throw error
+      return undefined
     })
     // eslint-disable-next-line essaim/no-discarded-errors -- a missing warning must not fail the backup
     const stray = container?.State.Running ? await engine.findStrayData(id).catch(() => undefined) : undefined
