@@ -118,7 +118,8 @@ if (description !== undefined) rewrite(pageFile, [['run', description]])
 for (const [section, rows] of measured)
   rewrite(pageFile, [[section.head, publish(section, results.selectRows(rows, section))]])
 for (const [{ args, other = '' }, rows] of isTrial ? [] : measured) {
-  if (args[0] === 'start' && other.startsWith('dockerd'))
-    rewrite(join(ROOT, 'README.md'), [['start-times', results.formatStartTimes(rows, other)]])
+  // The README quotes only comparisons with dockerd.
+  if (!other.startsWith('dockerd')) continue
+  if (args[0] === 'start') rewrite(join(ROOT, 'README.md'), [['start-times', results.formatStartTimes(rows, other)]])
   if (args[0] === 'cluster') rewrite(join(ROOT, 'README.md'), [['cluster-times', results.formatClusterTimes(rows)]])
 }
