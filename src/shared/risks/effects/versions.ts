@@ -48,10 +48,10 @@ export const VERSION_EFFECTS = {
 
   'old-service': defineEffect<{ service: string; successor: string }>({
     risk: 'wrong-version',
-    when: 'a renamed service keeps running with the same route as its successor (add `--prune` instead)',
+    when: 'a renamed service keeps the same route as its successor (add `--prune` instead)',
     id: ({ service }) => `old-service:${service}`,
     describe: ({ service, successor }) =>
-      `${service} is not in the file, but would keep running, and get visitors of ${successor}; --prune removes it`,
+      `${service} is not in the file, but would keep its route, and get visitors of ${successor}; --prune removes it`,
   }),
 
   'incomplete-release': defineEffect<{ release: number; hasFailed: boolean }>({
