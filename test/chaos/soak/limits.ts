@@ -62,6 +62,13 @@ const SMALL_RAFT_FILES: SourceEdit = {
   put: 'DEFAULT_SEGMENT_BYTES = 1 << 20',
 }
 
+/** A child process deletes the archived logs. Its line about the limit must reach the log of essaimd. */
+const LOGGED_JOBS: SourceEdit = {
+  file: 'src/monitoring/history/logs/jobs.ts',
+  find: "stdio: ['pipe', 'pipe', 'ignore']",
+  put: "stdio: ['pipe', 'pipe', 'inherit']",
+}
+
 /** Flags of `docker swarm update`. */
 export const RAFT_FLAGS = ['--snapshot-interval=500']
 
@@ -70,6 +77,7 @@ const toLogLine = (name: string): string => `soak test: at the limit of ${name}`
 /** Lowers each limit, and makes essaimd log when it reaches one. */
 export const LOWER_LIMITS: readonly SourceEdit[] = [
   SMALL_RAFT_FILES,
+  LOGGED_JOBS,
   ...Object.entries(LIMITS).flatMap(([name, { lower, reached }]) => [
     lower,
     {
