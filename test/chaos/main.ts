@@ -144,6 +144,7 @@ async function main(): Promise<number> {
     const uploads = world.soak?.gallery.keepUploading(over.signal)
     const [rounds] = await Promise.all([course, watch(world, over.signal), keepCalling(world, over.signal), uploads])
     assertNoFaults(readFaultLines(world.machines.flatMap(({ logFiles }) => logFiles)))
+    world.soak?.assertMature()
     world.say(`passed: ${rounds} rounds, seed ${plan.seed}`)
     return 0
   } catch (error) {

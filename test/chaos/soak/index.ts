@@ -59,7 +59,7 @@ export class Soak {
 
   /**
    * Prints the figures. Call this after the last round.
-   * @throws if a photo is lost, a backup cannot be restored, a limit was not reached, or the elder still grows
+   * @throws if a photo is lost, or a backup cannot be restored
    */
   async end(): Promise<void> {
     const { gallery } = this
@@ -72,6 +72,13 @@ export class Soak {
     await gallery.backUpAndRestore(this.elder)
     await soon(this.#world, () => gallery.checkAllPhotos())
     this.#world.say('the restored backups have every upload')
+  }
+
+  /**
+   * Call this after all other checks, so that a run which is merely too short still has their results.
+   * @throws if a limit was not reached, or the elder still grows
+   */
+  assertMature(): void {
     assertLimitsReached(this.elder.log())
     this.#growth.assertLevel()
   }
