@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict'
 import { globSync, readdirSync } from 'node:fs'
 import { cgroupsOf, leftOver, snapshotOf, type HostSnapshot } from '../kit/host-snapshot.ts'
+import { withoutTraffic } from '../kit/rules-text.ts'
 import { CONMON, DAEMON, MANAGER, readProc, type Machine } from './machine.ts'
 import { containersOf } from './view.ts'
 
@@ -36,6 +37,13 @@ export interface Footprint {
   readonly manager: Usage
 }
 
+/**
+ * A node with the HTTP proxy stays on the ingress network, where it remembers the addresses of ended tasks for
+ * 15 minutes. That is longer than the check waits.
+ */
+const withoutEndedAddresses = (rules: string): string =>
+  withoutTraffic(rules).replaceAll(/(?<=set e_dead \{\n\s*type \w+\n)\s*elements = \{[^}]*\}\n/g, '')
+
 export async function footprintOf(machine: Machine, machines: readonly Machine[]): Promise<Footprint> {
   assert((await containersOf(machine)).length === 0, `${machine.name} still has containers`)
   // Rules name the current managers, whose number changes.
@@ -45,7 +53,7 @@ export async function footprintOf(machine: Machine, machines: readonly Machine[]
   // Addresses and ids change when a node moves or joins again, so only the number of similar lines counts.
   const shapeOf = (line: string): string =>
     line.replaceAll(`/${machine.name}`, '').replaceAll(/\b[0-9a-f]+\b|\d+/g, '#')
-  const kernel = Object.entries(await snapshotOf(machine)).map(
+  const kernel = Object.entries(await snapshotOf(machine, withoutEndedAddresses)).map(
     ([kind, lines]) => [kind, lines.filter((line) => !isPeer(line) && !isPool(line)).map(shapeOf)] as const,
   )
   return { kernel: Object.fromEntries(kernel), essaimd: usageOf(machine, DAEMON), manager: usageOf(machine, MANAGER) }

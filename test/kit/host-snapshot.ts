@@ -14,7 +14,8 @@ const lines = (text: string): readonly string[] =>
     .filter((line) => line !== '')
     .sort()
 
-export async function snapshotOf({ host, dataRoot }: TestHost): Promise<HostSnapshot> {
+/** @param simplifyRules removes what is expected to change from the output of `nft list` */
+export async function snapshotOf({ host, dataRoot }: TestHost, simplifyRules = withoutTraffic): Promise<HostSnapshot> {
   const pids = host.pids()
   return {
     processes: pids.flatMap(nameOfProcess).sort(),
@@ -35,7 +36,7 @@ export async function snapshotOf({ host, dataRoot }: TestHost): Promise<HostSnap
     cgroups: cgroupsOf(host.cgroup),
     // A line for each set, element and rule: their order depends on when each was added.
     rules: lines(
-      withoutTraffic(await host.run(['nft', '--stateless', 'list', 'ruleset'])).replaceAll(/\s*[{},\n]\s*/g, '\n'),
+      simplifyRules(await host.run(['nft', '--stateless', 'list', 'ruleset'])).replaceAll(/\s*[{},\n]\s*/g, '\n'),
     ),
     containerDirectories: existsSync(join(dataRoot, 'containers'))
       ? readdirSync(join(dataRoot, 'containers')).sort()
