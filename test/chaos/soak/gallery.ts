@@ -16,6 +16,7 @@ import type { World } from '../world.ts'
 const DOMAIN = 'gallery.test'
 const SERVERS = ['web', 'worker', 'db', 'redis']
 const VOLUMES = [`${GALLERY}_db`, `${GALLERY}_media`]
+const BUILD_NETWORK = 'essaim-builds'
 const UPLOAD_PAUSE_MS = 1_000
 /** Each round downloads this many of the newest photos. Old or empty data would lack these first. */
 const RECENT_PHOTOS = 100
@@ -71,6 +72,8 @@ export class Gallery {
   async remove(manager: Machine): Promise<void> {
     this.#isUp = false
     await this.#mustRun(manager, 'stack', 'rm', GALLERY)
+    // A node keeps this network after its first build, which would look like a leak.
+    for (const machine of this.#world.machines) await machine.docker('network', 'rm', '--force', BUILD_NETWORK)
   }
 
   /** Releases a new version, which may fail because of a fault. */
