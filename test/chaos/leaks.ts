@@ -30,6 +30,12 @@ interface Usage {
   readonly megabytes: number
 }
 
+interface Cluster {
+  readonly machines: readonly Machine[]
+  /** Whether the HTTP proxy is enabled. */
+  readonly hasProxy: boolean
+}
+
 /** What a machine holds while it has no containers. */
 export interface Footprint {
   readonly kernel: HostSnapshot
@@ -38,13 +44,13 @@ export interface Footprint {
 }
 
 /**
- * A node with the HTTP proxy stays on the ingress network, where it remembers the addresses of ended tasks for
+ * The soak test's HTTP proxy keeps a node on the ingress network, where it remembers the addresses of ended tasks for
  * 15 minutes. That is longer than the check waits.
  */
 const withoutEndedAddresses = (rules: string): string =>
   withoutTraffic(rules).replaceAll(/(?<=set e_dead \{\n\s*type \w+\n)\s*elements = \{[^}]*\}\n/g, '')
 
-export async function footprintOf(machine: Machine, machines: readonly Machine[]): Promise<Footprint> {
+export async function footprintOf(machine: Machine, { machines, hasProxy }: Cluster): Promise<Footprint> {
   assert((await containersOf(machine)).length === 0, `${machine.name} still has containers`)
   // Rules name the current managers, whose number changes.
   const isPeer = (line: string): boolean => machines.some(({ address }) => line === address)
@@ -53,7 +59,8 @@ export async function footprintOf(machine: Machine, machines: readonly Machine[]
   // Addresses and ids change when a node moves or joins again, so only the number of similar lines counts.
   const shapeOf = (line: string): string =>
     line.replaceAll(`/${machine.name}`, '').replaceAll(/\b[0-9a-f]+\b|\d+/g, '#')
-  const kernel = Object.entries(await snapshotOf(machine, withoutEndedAddresses)).map(
+  const snapshot = await snapshotOf(machine, hasProxy ? withoutEndedAddresses : withoutTraffic)
+  const kernel = Object.entries(snapshot).map(
     ([kind, lines]) => [kind, lines.filter((line) => !isPeer(line) && !isPool(line)).map(shapeOf)] as const,
   )
   return { kernel: Object.fromEntries(kernel), essaimd: usageOf(machine, DAEMON), manager: usageOf(machine, MANAGER) }
@@ -68,9 +75,10 @@ export function usageOf(machine: Machine, program: RegExp): Usage {
 }
 
 /** No machine holds more than the leader did before the first fault. */
-export async function checkFootprints(machines: readonly Machine[], before: Footprint): Promise<void> {
+export async function checkFootprints(cluster: Cluster, before: Footprint): Promise<void> {
+  const { machines } = cluster
   for (const machine of machines) {
-    const now = await footprintOf(machine, machines)
+    const now = await footprintOf(machine, cluster)
     const leaked = [...leftOver(before.kernel, now.kernel)]
     for (const program of ['essaimd', 'manager'] as const) {
       const descriptors = now[program].descriptors - before[program].descriptors

@@ -70,7 +70,7 @@ export async function runRounds(world: World, plan: Plan): Promise<number> {
     } while (performance.now() < endMs && !isLeakCheckDue(world, round))
     await world.soak?.end()
     await removeServices(world)
-    await soon(world, () => checkFootprints(world.machines, before))
+    await soon(world, () => checkFootprints(world, before))
     world.say('nothing has leaked')
   }
   assert(world.data.size > 0, 'nothing was written to the volume')
@@ -159,7 +159,7 @@ async function forceNewCluster(world: World): Promise<void> {
 async function firstFootprint(world: World): Promise<Footprint> {
   await createServices(world)
   await removeServices(world)
-  return footprintOf(world.machine(world.settled.leader), world.machines)
+  return footprintOf(world.machine(world.settled.leader), world)
 }
 
 async function createServices(world: World): Promise<void> {

@@ -75,6 +75,11 @@ export class World {
     return found
   }
 
+  /** Only the soak test enables the HTTP proxy. */
+  get hasProxy(): boolean {
+    return this.soak !== undefined
+  }
+
   /** The managers after the last round. */
   get managers(): readonly Machine[] {
     return namesIn(this.settled.facts, 'manager').map((name) => this.machine(name))
