@@ -172,8 +172,9 @@ test("promtool accepts the cluster's metrics and the alert rules, and all series
     new Set(all.match(/\bessaim_\w+/g)?.map((name) => name.replace(/_(bucket|sum|count)$/, '')))
   const read = (file: string) => toNames(readFileSync(join(ROOT, file), 'utf8'))
   const documented = read('docs/reference/metrics.md')
+  const ofDaemon = await cluster.curl(`http://${m1.address}:9323/metrics`)
   // This cluster has no certificates.
-  const served = toNames(`${text} essaim_certificate_expiry_timestamp_seconds`)
+  const served = toNames(`${text} ${ofDaemon} essaim_certificate_expiry_timestamp_seconds`)
   assert.deepEqual([...served].sort(), [...documented].sort())
   for (const file of ['alerts.yaml', 'grafana.json'])
     assert.deepEqual(read(`deploy/prometheus/${file}`).difference(served), new Set())
