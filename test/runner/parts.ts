@@ -34,7 +34,7 @@ const PARTS: Readonly<Record<string, () => readonly Item[]>> = {
   build: () => [BUILD],
   unit: () => findFiles('test/{unit,scenarios,compliance}'),
   seeds: () => [simulate('--seed 1')],
-  sim: () => [...expand('seeds'), ...readList('sim/seeds').map(simulate)],
+  sim: () => [...expand('seeds'), ...readList('sim/seeds').map(simulate), ...findFiles('test/sim')],
   quick: () => readList('quick'),
   gate: () => [...[...DEFAULT_PARTS, 'generated', 'lint', 'sim'].flatMap(expand), ...readList('gate')],
   rest() {
