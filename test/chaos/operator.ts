@@ -63,8 +63,10 @@ export async function operate(world: World, manager: Machine): Promise<void> {
 async function repair(world: World, manager: Machine, machine: Machine): Promise<void> {
   const nodes = await manager.get<readonly ListedNode[]>('/nodes')
   const managers = nodes.filter(({ Spec }) => Spec.Role === 'manager').map(nameOf)
-  const { LocalNodeState: state, Error: error, ControlAvailable: isManager } = await swarmInfo(machine)
-  if (error.includes('was removed from')) await world.command(machine, 'swarm', 'leave', '--force')
+  const { NodeID, LocalNodeState: state, Error: error, ControlAvailable: isManager } = await swarmInfo(machine)
+  // A rotation of the root does not wait for a removed node. That node then trusts no manager that could tell it.
+  const hasMissedRemoval = error.includes("not issued by this swarm's CA") && !nodes.some(({ ID }) => ID === NodeID)
+  if (error.includes('was removed from') || hasMissedRemoval) await world.command(machine, 'swarm', 'leave', '--force')
   else if (state === 'inactive') await join(machine, manager, 'worker')
   else if (managers.includes(machine.name)) {
     if (error.includes('essaim node demote')) await setRole(world, manager, machine, 'demote')

@@ -74,6 +74,10 @@ test(
       .filter((line) => line.endsWith('Down'))
     await m2.docker('node', 'rm', old?.split(' ')[0] ?? '')
 
+    // The next rotation does not wait for a node that was removed while it was offline.
+    await w2.killDaemon('SIGKILL')
+    await m2.docker('node', 'rm', '--force', 'w2')
+
     // Without --detach, docker's client shows the progress.
     const shown = await m2.docker('swarm', 'ca', '--rotate', '--cert-expiry', '720h')
     assert.ok(new Set(shown.match(/sha256:[0-9a-f]{64}/g)).size === 2, 'it has waited from the one root to the other')
@@ -98,5 +102,14 @@ test(
       `openssl x509 -noout -checkend ${String(31 * 86_400)} -in ${w1.dataRoot}/swarm/certificates/swarm-node.crt || true`,
     ])
     assert.match(soon, /Certificate will expire/, 'the certificate of the rotation has the life that was asked for')
+
+    // The removed node trusts no manager. docs/guides/troubleshooting.md says how it comes back.
+    await w2.startDaemon()
+    await eventually('w2 to refuse the managers', async () =>
+      (await w2.docker('info', '--format', '{{.Swarm.Error}}')).includes("not issued by this swarm's CA"),
+    )
+    await w2.docker('swarm', 'leave', '--force')
+    await cluster.join(w2, m2, await tokenOf(m2))
+    await eventually('w2 to be a member again', async () => (await tlsStatus(m2))['w2'] === 'Ready')
   },
 )
