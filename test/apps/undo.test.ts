@@ -1,5 +1,5 @@
 /** Real applications, whose files have no setting for Essaim, undo a migration in their entrypoint and a DELETE. */
-// Runs alone: a release waits only a few seconds for the first restore point of a volume.
+// Runs alone: a release waits only a few seconds for a restore point.
 import assert from 'node:assert/strict'
 import { mkdirSync } from 'node:fs'
 import { dirname, join } from 'node:path'
@@ -118,6 +118,9 @@ async function deployApplication(cluster: TestCluster, users: TestUsers, applica
 type Deployed = Awaited<ReturnType<typeof deployApplication>>
 
 async function undoMigration({ stack, badRelease, run, hasData, deploy }: Deployed): Promise<void> {
+  // A release waits only 5 s for a copy, and the first one of an empty MariaDB takes about as long. So the volumes need
+  // an earlier point, which they would get by themselves after five minutes.
+  await run(`essaim volume point create --stack ${stack}`)
   assert.doesNotMatch(await deploy(badRelease), /no restore point/)
   assert.equal(await hasData(), false)
   await run(`essaim stack rollback --data ${stack}`)
