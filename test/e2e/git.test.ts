@@ -31,7 +31,9 @@ test('a stack follows a branch with the permissions that were granted to it', as
   assert.deepEqual(await scene.problemsOf('shop'), ['git-undeployed'])
 
   const output = await scene.run(`essaim stack grant shop --domain ${HOST}; essaim stack update --redeploy shop`)
-  assert.match(output, /shop\.git#main\n.*Release 1 of shop is complete\.\nhttps:\/\/shop\.example\.org$/s)
+  // The site has no health check and is watched for only 1 ms, so the release may end before it responds.
+  const settled = output.replace('the home page of shop_web responds with status 503\n', '')
+  assert.match(settled, /shop\.git#main\n.*Release 1 of shop is complete\.\nhttps:\/\/shop\.example\.org$/s)
   await eventually('the site', async () => (await scene.visit(HOST)) === 'one')
   await eventually('the status', async () => statesOf(commit).at(-1) === 'success')
   assert.equal(await scene.run('essaim stack history --format "{{.User}}" shop'), 'git')
