@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Runs test/laptop: the quick start of a user who has Docker, and neither root nor Node.js. The test itself needs root,
-# Debian's mirror and npm's registry. Arguments go to `node --test`.
+# Runs test/laptop: the README's commands, as a user who has Docker, and neither root nor Node.js. The tests themselves
+# need root, Debian's mirror and npm's registry. Arguments go to `node --test`.
 set -euo pipefail
 cd "$(dirname "$(readlink -f "$0")")/.."
 export ESSAIM_TEST_CACHE=${ESSAIM_TEST_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/essaim}
@@ -17,4 +17,6 @@ trap 'kill $(jobs -p); rm -rf "$ESSAIM_TEST_RELAYS"' EXIT
 relay() { socat "UNIX-LISTEN:$ESSAIM_TEST_RELAYS/$1,fork,backlog=1024" "TCP:$(getent ahostsv4 "$2" | awk 'NR == 1 { print $1 }'):$3" & }
 relay debian deb.debian.org 80
 relay npm registry.npmjs.org 443
-test/kit/own-machine.sh "laptop-$$" node_modules/.bin/node --test --test-reporter=spec "$@" test/laptop/quickstart.test.ts
+for name in quickstart npm-test; do
+  test/kit/own-machine.sh "laptop-$$" node_modules/.bin/node --test --test-reporter=spec "$@" test/laptop/$name.test.ts
+done

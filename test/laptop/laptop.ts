@@ -41,7 +41,7 @@ export class Laptop {
   #dockerd: ChildProcess | undefined
 
   constructor() {
-    const files = output('git', '-C', ROOT, 'ls-files', '--cached', '--others', '--exclude-standard', ':!test')
+    const files = output('git', '-C', ROOT, 'ls-files', '--cached', '--others', '--exclude-standard')
     for (const file of files.split('\n'))
       if (existsSync(join(ROOT, file))) cpSync(join(ROOT, file), join(this.checkout, file))
     mkdirSync(this.commands)
@@ -78,6 +78,12 @@ export class Laptop {
       return (await this.run('docker version')).status === 0
     }
     await eventually('dockerd', responds, DOCKERD_TIMEOUT_MS)
+  }
+
+  /** Imports the stand-in for debian:12-slim, because the laptop cannot reach Docker Hub. */
+  async importDebian(): Promise<void> {
+    if ((await this.run('docker image inspect debian:12-slim')).status === 0) return
+    output(DOCKER, 'import', output(join(import.meta.dirname, 'base-image.sh')), 'debian:12-slim')
   }
 
   async stopDocker(): Promise<void> {

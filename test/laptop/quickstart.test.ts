@@ -32,9 +32,7 @@ async function runAsRoot(program: string, ...args: readonly string[]): Promise<s
 
 before(async () => {
   await laptop.startDocker()
-  const base = await runAsRoot(join(import.meta.dirname, 'base-image.sh'))
-  if ((await laptop.run('docker image inspect debian:12-slim')).status !== 0)
-    await runAsRoot(DOCKER, 'import', base, 'debian:12-slim')
+  await laptop.importDebian()
 })
 
 after(async () => {
