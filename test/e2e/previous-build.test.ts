@@ -82,8 +82,10 @@ async function untilWhole(manager: TestHost): Promise<void> {
 
 /** Runs a command in each worker's task, which reaches the other tasks by name over the overlay. */
 async function execOnWorkers(manager: TestHost): Promise<void> {
+  // A filter by name would also match `blog_web`, which may run on a worker.
+  const ofWeb = 'label=com.docker.swarm.service.name=web'
   for (const worker of ['w1', 'w2']) {
-    const id = await cluster.host(worker).docker('ps', '--quiet', '--no-trunc', '--filter', 'name=web')
+    const id = await cluster.host(worker).docker('ps', '--quiet', '--no-trunc', '--filter', ofWeb)
     const fetch = ['/busybox', 'wget', '-q', '-O', '-', 'http://web/']
     await eventually(`exec from ${manager.name} on ${worker}`, () => manager.docker('exec', id, ...fetch))
   }
