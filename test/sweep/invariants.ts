@@ -4,10 +4,14 @@ import { existsSync, globSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { TestHost } from '../kit/cluster.ts'
 import { cgroupsOf, leftOver, snapshotOf, type HostSnapshot } from '../kit/host-snapshot.ts'
+import { assertNoFaults, readFaultLines } from '../kit/logged-faults.ts'
 import { IMAGE, UNUSED, type Scene } from './scene.ts'
 
 /** Directories in which each container has an entry with its id. */
 const CONTAINER_DIRECTORIES = '{containers,overlay2/containers}/*'
+
+/** Node.js itself crashes when some calls fail, such as `pipe2` at its start. essaimd cannot tell that from a bug. */
+export const MANAGER_SIGNAL = /manager process.*it has crashed: SIG/
 
 /** The files of all images. A running daemon would not notice that some of them are gone. */
 export function listImageFiles({ cluster }: Scene): readonly string[] {
@@ -29,6 +33,11 @@ export async function checkServices(scene: Scene): Promise<void> {
 function isFrozen(cgroup: string): boolean {
   const files = ['freezer.state', 'cgroup.freeze'].map((name) => join(cgroup, name)).filter((file) => existsSync(file))
   return files.some((file) => /^(FROZEN|FREEZING|1)$/m.test(readFileSync(file, 'utf8')))
+}
+
+/** No failed call has been mistaken for a bug, or has led to one. A bulkhead would hide that from the other checks. */
+export function checkLogs({ cluster }: Scene): void {
+  assertNoFaults(readFaultLines(cluster.hosts.flatMap(({ logFiles }) => logFiles)), [MANAGER_SIGNAL])
 }
 
 /** The host still has its images, its volume and its stopped container, and can run a container with a network. */

@@ -6,6 +6,7 @@ import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { eventually, type TestHost } from '../kit/cluster.ts'
 import { volumesNamed } from '../kit/volumes.ts'
+import { MANAGER_SIGNAL } from './invariants.ts'
 import { IMAGE, type Scene } from './scene.ts'
 
 /** One cycle of an operation. Afterwards, the hosts must hold no more than after the first cycle. */
@@ -34,9 +35,10 @@ const STALE_STATE_MS = 5_000
 /** A failed probe at startup must not switch a limit or a sandbox off. */
 async function readCapabilities(host: TestHost): Promise<object> {
   const info = (await host.api('GET', '/info')).body as Readonly<Record<string, unknown>>
-  const fields = ['ID', 'CgroupVersion', 'SecurityOptions', 'NCPU', 'MemTotal', 'Warnings']
+  const fields = ['ID', 'CgroupVersion', 'SecurityOptions', 'NCPU', 'MemTotal']
   const kept = Object.entries(info).filter(([name, value]) => fields.includes(name) || typeof value === 'boolean')
-  return { ...Object.fromEntries(kept), copiesAsRoot: host.log().includes("keep the host's user 0") }
+  const warnings = ((info['Warnings'] ?? []) as readonly string[]).filter((text) => !MANAGER_SIGNAL.test(text))
+  return { ...Object.fromEntries(kept), warnings, copiesAsRoot: host.log().includes("keep the host's user 0") }
 }
 
 /** @param signal stops essaimd. Its manager survives only SIGKILL */

@@ -6,7 +6,15 @@ import { endsWithin, systemClock } from '../../src/shared/base/clock.ts'
 import { messageOf } from '../../src/shared/base/errors.ts'
 import { eventually, type TestHost } from '../kit/cluster.ts'
 import type { HostSnapshot } from '../kit/host-snapshot.ts'
-import { checkHost, checkLeaks, checkServices, listImageFiles, measureFootprint } from './invariants.ts'
+import {
+  checkHost,
+  checkLeaks,
+  checkLogs,
+  checkServices,
+  listImageFiles,
+  MANAGER_SIGNAL,
+  measureFootprint,
+} from './invariants.ts'
 import type { Cycle, Operation } from './operations.ts'
 import { LASTING_MS, toRule, type Fault } from './plan.ts'
 import { Scene } from './scene.ts'
@@ -49,6 +57,7 @@ export class Session implements AsyncDisposable {
   static async start(operation: Operation, recoveryMs: number): Promise<Session> {
     await using onFailure = new AsyncDisposableStack()
     const scene = onFailure.use(await Scene.start(operation.hosts))
+    scene.cluster.expectFault(MANAGER_SIGNAL)
     const session = new Session(scene, await operation.setUp(scene), recoveryMs)
     await session.#warmUp()
     onFailure.move()
@@ -97,7 +106,11 @@ export class Session implements AsyncDisposable {
     } catch (error) {
       violations.add(messageOf(error))
     }
-    if (violations.size > 0) return { ...result, harm: [...violations].join('; ') }
+    if (violations.size > 0) {
+      // The harm is reported. If the cluster's disposal found it in a log again, that would end the whole sweep.
+      this.scene.cluster.expectFault(/./)
+      return { ...result, harm: [...violations].join('; ') }
+    }
     // Polls read the whole log.
     truncateSync(host.logFile)
     return result
@@ -134,6 +147,7 @@ export class Session implements AsyncDisposable {
     await this.#retry(`${struck.name} to work`, () => checkHost(struck))
     for (const [host, before] of this.#footprints) await this.#retry('the cleanup', () => checkLeaks(host, before))
     assert.deepEqual(scene.listWriters(scene.bystander), this.#bystanders, 'an unrelated container was stopped')
+    checkLogs(scene)
   }
 
   /** Gives up early after a violation, because the result is known. */
