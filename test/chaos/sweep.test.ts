@@ -10,6 +10,7 @@ const FAULTS = [
   'startup once m1 essaimd open */data/image/records/#.json @0',
   'startup once m1 essaimd open */data/overlay2/layers/#/layer.json @0',
   'startup lasting m1 essaimd read */data/containers/#/container.jsonl @0',
+  'manager lasting m1 manager socket 1 @0',
   'run lasting m1 essaimd open */data/former-folders.jsonl @0',
   'run lasting m1 essaimd umount /run/essaimd/netns/# @0',
   'run lasting m1 essaimd sendto @9',
@@ -24,7 +25,7 @@ const FAULTS = [
 ]
 
 test(
-  'failed system calls during startup, run, exec, connect and prune do no lasting harm',
+  'failed system calls during the startups, run, exec, connect and prune do no lasting harm',
   NEEDS_INJECTOR,
   async () => {
     const main = join(import.meta.dirname, '../sweep/main.ts')

@@ -4,7 +4,7 @@ import type { TLSSocket } from 'node:tls'
 import { Server, ServerCredentials, setLogger, status } from '@grpc/grpc-js'
 import type { ConnectionInjector, ServerInterceptor, ServerOptions } from '@grpc/grpc-js'
 import type { Clock } from '../../shared/base/clock.ts'
-import { unauthenticated } from '../../shared/base/errors.ts'
+import { failedPrecondition, unauthenticated } from '../../shared/base/errors.ts'
 import type { Faults } from '../../shared/base/faults.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import { ruleOf } from '../../shared/peer/authorisation.ts'
@@ -251,7 +251,8 @@ export class LocalServer {
     await rm(beside, { force: true })
     await new Promise<void>((resolve, reject) => {
       this.#server.bindAsync(localTarget(beside), ServerCredentials.createInsecure(), (error) => {
-        if (error) reject(error)
+        // grpc-js drops the code of the system error. Without a code, the failure would be reported as a bug.
+        if (error) reject(failedPrecondition('listen', `cannot listen on ${beside}: ${error.message}`))
         else resolve()
       })
     })
