@@ -6,10 +6,10 @@
 import { execFileSync } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
-import { ROOT } from './cluster.ts'
+import { ROOT } from '../runner/contract.ts'
 import { PREVIOUS_COMMIT } from './previous-commit.ts'
 
-/** Returns the directory with its bin/ and dist/. */
+/** Returns the directory with its bin/ and dist/. The first call needs the network, so the test runner makes it. */
 export function buildPrevious(): string {
   const directory = join(ROOT, 'out/builds', `essaim-${PREVIOUS_COMMIT}`)
   if (!existsSync(join(directory, 'dist/build.json')))

@@ -34,11 +34,12 @@ export class TestRelease {
     this.current = join(
       directory,
       this.#run(
-        `${process.execPath} ${product}/deploy/package/main.ts --compression none --out . >&2; echo essaim_*.deb`,
+        `${product}/node_modules/node/bin/node ${product}/deploy/package/main.ts --compression none --out . >&2; echo essaim_*.deb`,
       ),
     )
     const { version } = JSON.parse(readFileSync(join(product, 'package.json'), 'utf8')) as { readonly version: string }
-    this.change(version, 'ln -sf /opt/node/bin/node node_modules/node/bin/node')
+    // The test machines share this checkout's Node.js. Another version keeps its own.
+    if (product === ROOT) this.change(version, 'ln -sf /opt/node/bin/node node_modules/node/bin/node')
   }
 
   /** Returns a package with this version, whose files a script has changed. */

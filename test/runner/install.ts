@@ -1,6 +1,7 @@
 /** Installs the programs that the chosen tests need. */
 import { spawnSync } from 'node:child_process'
 import { delimiter, dirname, join } from 'node:path'
+import { buildPrevious } from '../kit/previous-build.ts'
 import { ROOT, type Job } from './contract.ts'
 import { findNeeds, probeProgram } from './needs.ts'
 import { readList } from './parts.ts'
@@ -23,6 +24,11 @@ export function maybeInstall(jobs: readonly Job[]): void {
   else if (slow.length > 0) install()
   const missing = [...new Set(jobs.flatMap(findNeeds))].filter((need) => probeProgram(need) !== undefined)
   if (missing.length > 0) install('only', ...missing)
+}
+
+/** Builds the previous version before the tests that need it, because they have no network to download its packages. */
+export function maybeBuildPrevious(jobs: readonly Job[]): void {
+  if (jobs.flatMap(findNeeds).includes('git-history')) buildPrevious()
 }
 
 function install(...args: readonly string[]): void {

@@ -3,7 +3,7 @@ import { parseArgs } from 'node:util'
 import { messageOf } from '../../src/shared/base/errors.ts'
 import { listResultNames, ROOT, type Job, type Result } from './contract.ts'
 import { FEATURES } from './features.ts'
-import { extendPath, maybeInstall } from './install.ts'
+import { extendPath, maybeBuildPrevious, maybeInstall } from './install.ts'
 import { runJob, type JobContext } from './jobs.ts'
 import { Journal, JOURNAL_PATH } from './journal.ts'
 import { createSystemProbe, keepPossible, probeProgram } from './needs.ts'
@@ -81,6 +81,7 @@ async function run(chosen: readonly Job[], flags: Flags, journal: Journal | unde
   const supported = keepPossible(chosen, createSystemProbe())
   maybeInstall(supported.jobs)
   const { jobs, leftOut } = keepPossible(supported.jobs, probeProgram)
+  maybeBuildPrevious(jobs)
   const summary = new Summary({
     expected: jobs.flatMap(listResultNames),
     leftOut: [...supported.leftOut, ...leftOut],
