@@ -396,8 +396,8 @@ function detachedBody(request: IncomingMessage, clock: Clock): Readable {
 }
 
 /**
- * Returns the request's body and the response as one stream. Used when the raw connection is not available: if the
- * server was created without `ApiServer.httpOptions`, or if the body is chunked.
+ * Returns the request's body and the response as one stream. The raw connection is not available if the body is
+ * chunked.
  */
 function plainDuplex(request: IncomingMessage, response: ServerResponse, contentType: string): Duplex {
   response.writeHead(200, { 'Content-Type': contentType })

@@ -5,7 +5,7 @@
  * `serve` can be called for several `node:http(s)` servers. The code that creates a server decides who can connect to
  * it.
  */
-import { IncomingMessage, ServerResponse, type Server, type ServerOptions } from 'node:http'
+import { IncomingMessage, ServerResponse, type Server } from 'node:http'
 import { Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
 import { ALLOW_STALE_HEADER } from '../shared/api-types/dashboard.ts'
@@ -98,9 +98,7 @@ export interface ApiServerOptions {
 }
 
 export interface ApiServer {
-  /** Options with which the caller must create its `node:http(s)` servers. */
-  readonly httpOptions: Pick<ServerOptions, 'IncomingMessage'>
-  /** Serves the API on a server. The caller creates the server with `httpOptions`, starts listening, and closes it. */
+  /** Serves the API on a server. The caller creates the server, starts listening, and closes it. */
   serve(server: Server, share?: ServerShare): void
 }
 
@@ -131,7 +129,6 @@ export function createApiServer(components: ApiServerComponents, options: ApiSer
     })
   }
   return {
-    httpOptions: { IncomingMessage: requestClass(router) },
     serve(server, share) {
       connections.watch(server)
       server.headersTimeout = limits.headMs
@@ -140,6 +137,9 @@ export function createApiServer(components: ApiServerComponents, options: ApiSer
       server.keepAliveTimeout = 0
       // The transfer of an archive and an attached stream have no timeout.
       server.requestTimeout = 0
+      // Node's own listener comes first, and creates the parser.
+      const connected = 'setSecureContext' in server ? 'secureConnection' : 'connection'
+      server.on(connected, (socket: Duplex) => allowTakeover(socket, router))
       server.on('request', (request: IncomingMessage, response: ServerResponse) => {
         if (share?.takes?.(request) !== false) respond(request, response, share)
       })
@@ -294,27 +294,34 @@ export function unservedRoutes(served: readonly ApiRoute[]): readonly ApiRoute[]
   })
 }
 
+/** Node's HTTP parser of a connection. It is not a public API. */
+interface HttpParser {
+  /** Called after the headers of each request. The result is that of llhttp's `on_headers_complete`. */
+  onIncoming: (request: IncomingMessage & { upgrade: boolean }, keepAlive: boolean) => number
+}
+
+/** Tells llhttp to expect neither a body nor another request. */
+const STOP_PARSING = 2
+
 /**
- * Returns the request class for the API's servers. It lets a request take over its connection: after the headers and
- * the declared body, the connection is a raw stream.
+ * Lets the requests on a connection take it over, if their route has `takesOver`. Node then emits `upgrade` with the
+ * raw connection, which starts after the headers.
  *
- * By default, Node only provides the raw connection if the client sends both upgrade headers. dockerd takes over the
- * connection regardless of the headers, and some clients rely on this: they send standard input right after the
- * request. Node would read it as the next request.
- *
- * After parsing the headers, Node reads `request.upgrade` to decide whether to provide the raw connection. This class
- * computes that property from the route's `takesOver`.
+ * By default, Node only provides the raw connection if the client sends both upgrade headers, and it parses the body
+ * first. dockerd takes over the connection regardless of the headers, and some clients rely on this: they send standard
+ * input right after the request. Node would read it as the next request. Its `shouldUpgradeCallback` cannot prevent
+ * that, because it is only asked about requests with the headers.
  */
-function requestClass(router: ApiRouter): typeof IncomingMessage {
-  return class RoutedMessage extends IncomingMessage {
-    #takenOver: boolean | undefined
-
-    get upgrade(): boolean {
-      return (this.#takenOver ??= isTakenOver(this, router))
-    }
-
-    // Node sets this to the result of its parser. Ignore it.
-    set upgrade(_found: boolean) {}
+function allowTakeover(socket: Duplex & { readonly parser?: HttpParser | null }, router: ApiRouter): void {
+  const { parser } = socket
+  // The connection has already been closed.
+  if (!parser) return
+  const { onIncoming } = parser
+  parser.onIncoming = (request, keepAlive) => {
+    request.upgrade = isTakenOver(request, router)
+    const result = onIncoming(request, keepAlive)
+    // Node clears the flag if it refuses the request.
+    return request.upgrade ? STOP_PARSING : result
   }
 }
 

@@ -66,7 +66,7 @@ export class ManagerApi implements AsyncDisposable {
       { routes: this.#routes(), logger: silentLogger, faults: createFaults() },
       { version: 'test' },
     )
-    this.#http = createServer(api.httpOptions)
+    this.#http = createServer()
     api.serve(this.#http)
   }
 

@@ -56,7 +56,7 @@ export function serveNodeRoutes(components: NodeRoutesComponents): NodePart {
 function createNodeServer(components: NodeRoutesComponents): Server {
   const { peers, images, clock, logger } = components
   const api = components.api()
-  const server = createServer(api.httpOptions)
+  const server = createServer()
   const sendBlob = serveBlobs({ images, clock, logger, authorise: (...asked) => permit(components, ...asked) })
   const isForBlob = ({ url = '' }: IncomingMessage): boolean => url.startsWith(PEER_PATH)
   server.on('request', (request, response) => {

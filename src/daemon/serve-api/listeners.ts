@@ -72,8 +72,8 @@ export async function openListeners(
         // TCP keep-alive detects clients whose machine has disappeared.
         const server =
           plan.tls === undefined
-            ? createHttpServer({ ...api.httpOptions, keepAlive: true })
-            : rejectPlainHttp(createHttpsServer({ ...api.httpOptions, ...plan.tls, keepAlive: true }))
+            ? createHttpServer({ keepAlive: true })
+            : rejectPlainHttp(createHttpsServer({ ...plan.tls, keepAlive: true }))
         if (plan.tls?.rejectUnauthorized === true) {
           server.on('connection', (socket: Socket) => strangers.add(socket))
           server.on('secureConnection', (socket: Socket) => strangers.known(socket))

@@ -44,7 +44,7 @@ export class TeamDashboard implements DashboardBackend {
     this.#socketPath = join(execRoot, 'sessions.sock')
     this.#unknownLogins = new RateLimit(needs, UNKNOWN_CODES)
     const api = needs.createServer(MAX_CONNECTIONS)
-    this.#api = createServer(api.httpOptions)
+    this.#api = createServer()
     api.serve(this.#api, { admit: () => undefined, enter: (request) => this.#enter(request) })
     for (const server of [this.#api, this.#web])
       server.on('error', (error) => needs.logger.warn({ error }, 'the dashboard cannot accept connections'))

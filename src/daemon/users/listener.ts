@@ -78,9 +78,7 @@ export class UserListener {
   async #listen(port: number, tls: object): Promise<Server> {
     // The gate checks the certificate, because it can tell the user what is wrong with it.
     const options = { requestCert: true, rejectUnauthorized: false, handshakeTimeout: HANDSHAKE_TIMEOUT_MS }
-    const server = rejectPlainHttp(
-      createServer({ ...this.#api.httpOptions, ...tls, ...options, keepAlive: true, noDelay: true }),
-    )
+    const server = rejectPlainHttp(createServer({ ...tls, ...options, keepAlive: true, noDelay: true }))
     this.#api.serve(server, {
       takes: (message) => this.#recognise(message.socket) || this.#strangers.takesRequest(message),
       admit: refuseOtherSites,

@@ -173,7 +173,7 @@ const routes = [
   ...execRoutes(served),
 ]
 const api = createApiServer({ routes, logger, faults }, { version: 'test' })
-const server = createServer(api.httpOptions)
+const server = createServer()
 api.serve(server)
 server.listen(socket, () => process.stdout.write('ready\n'))
 process.on('SIGTERM', () => {

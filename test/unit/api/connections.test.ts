@@ -139,7 +139,7 @@ async function serve(
     { routes, logger: silentLogger, faults: createFaults() },
     { version: '1', limits: { lingerMs: 50, ...limits } },
   )
-  const server = create({ ...api.httpOptions, connectionsCheckingInterval: 20 })
+  const server = create({ connectionsCheckingInterval: 20 })
   api.serve(server)
   server.listen(0, '127.0.0.1')
   await once(server, 'listening')

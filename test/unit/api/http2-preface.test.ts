@@ -22,7 +22,7 @@ async function connected(t: TestContext, admit: () => void) {
     handle: async (ctx) => void echo.emit('connection', ctx.hijack('')),
   }
   const api = createApiServer({ routes: [route], logger: silentLogger, faults: createFaults() }, { version: '0' })
-  const server = createServer({ ...api.httpOptions, connectionsCheckingInterval: 10 })
+  const server = createServer({ connectionsCheckingInterval: 10 })
   api.serve(server, { admit })
   await once(server.listen(0, '127.0.0.1'), 'listening')
   const session = connect(`http://127.0.0.1:${(server.address() as AddressInfo).port}`).on('error', () => undefined)

@@ -24,7 +24,7 @@ import { assertDeclared } from '../../kit/route-checker.ts'
 
 async function serve(t: TestContext, route: ApiRoute): Promise<EngineClient> {
   const api = createApiServer({ routes: [route], logger: silentLogger, faults: createFaults() }, { version: '1' })
-  const server = createServer(api.httpOptions)
+  const server = createServer()
   api.serve(server)
   await once(server.listen(0, '127.0.0.1'), 'listening')
   t.after(() => server.close().closeAllConnections())

@@ -35,7 +35,7 @@ test("another node cannot serve a web page from this node's API", async (t) => {
     { find: () => Promise.resolve({ container: 'c', isOfService: false, engine: { ask } }), listOwnNamed: () => [] },
   )
   const api = createApiServer({ routes, logger: silentLogger, faults: createFaults() }, { version: '1' })
-  const server = createServer(api.httpOptions)
+  const server = createServer()
   api.serve(server)
   t.after(() => server.close().closeAllConnections())
   await once(server.listen(0, '127.0.0.1'), 'listening')

@@ -167,7 +167,7 @@ before(async () => {
     },
   })
   const api = createApiServer({ routes, logger: silentLogger, faults: createFaults() }, { version: '1' })
-  server = createServer(api.httpOptions)
+  server = createServer()
   api.serve(server)
   server.listen(0, '127.0.0.1')
   await once(server, 'listening')

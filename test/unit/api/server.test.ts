@@ -76,7 +76,7 @@ let port: number
 
 before(async () => {
   const api = createApiServer({ routes, logger: silentLogger, faults }, { version: '1.2.3' })
-  server = createServer(api.httpOptions)
+  server = createServer()
   api.serve(server)
   server.listen(0, '127.0.0.1')
   await once(server, 'listening')
@@ -289,7 +289,7 @@ test('a client that disconnects early is not logged as an error', async () => {
     { routes: [waits, ...routes], logger, faults: createFaults(), observe },
     { version: '1.2.3' },
   )
-  const other = createServer(api.httpOptions)
+  const other = createServer()
   api.serve(other)
   other.listen(0, '127.0.0.1')
   await once(other, 'listening')

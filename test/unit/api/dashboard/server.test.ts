@@ -45,7 +45,7 @@ const routes = [
   }),
 ]
 const api = createApiServer({ routes, logger: silentLogger, faults: createFaults() }, { version: 'test' })
-const engine = createServer(api.httpOptions)
+const engine = createServer()
 api.serve(engine)
 const path = join(directory, 'api.sock')
 const backend = new LocalBackend(join(directory, 'page'), async () => ({ kind: 'unix', path, url: `unix://${path}` }))
