@@ -71,7 +71,7 @@ const shared: BuildOptions = {
   absWorkingDir: root,
   bundle: true,
   platform: 'node',
-  target: 'node24',
+  target: 'node26',
   sourcemap: true,
   minifySyntax: true,
   logLevel: 'warning',

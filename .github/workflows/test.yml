@@ -55,7 +55,7 @@ jobs:
       fail-fast: false
       matrix:
         system: [macos-15, windows-2025]
-        node: ['24', latest]
+        node: ['26', latest]
     runs-on: ${{ matrix.system }}
     timeout-minutes: 15
     steps:

@@ -9,11 +9,11 @@ import { cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } f
 import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { parseArgs } from 'node:util'
-import { create } from 'tar'
+import { createSync } from 'tar'
 import { checkRepository } from '../../src/shared/api-types/maintenance.ts'
 
 const ROOT = join(import.meta.dirname, '../..')
-const OLDEST_NODE = 24
+const OLDEST_NODE = 26
 
 /** Every version of Node.js must be able to read this file. */
 const ENTRY = `#!/usr/bin/env node
@@ -62,7 +62,7 @@ try {
   }
   mkdirSync(values.out, { recursive: true })
   // Without times and owners, two builds of one commit are identical.
-  create({ file, cwd: staged, gzip: true, portable: true, mtime: new Date(0), sync: true }, ['package'])
+  createSync({ file, cwd: staged, gzip: true, portable: true, mtime: new Date(0) }, ['package'])
 } finally {
   rmSync(staged, { recursive: true, force: true })
 }

@@ -4,7 +4,7 @@ import { hash } from 'node:crypto'
 import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { basename, join } from 'node:path'
-import { extract } from 'tar'
+import { extractSync } from 'tar'
 import type { FileEntry } from './deb.ts'
 import { placeIn, readFiles, toExecutable } from './files.ts'
 
@@ -19,8 +19,8 @@ const NATIVE = ['koffi', 'level']
 const BUILD_ONLY = ['napi-macros']
 /** SHA-256 of bin/node. package-lock.json cannot pin it, because the package `node` downloads it with a script. */
 const NODE_CHECKSUMS: Readonly<Record<Architecture, string>> = {
-  amd64: '33a44002e9325102d5c6b62ded489d780fa5de598991538bc3c83187718ce48f',
-  arm64: 'b8f5804352b9aa4f85b08680b5f0f9d98b3fa1f8962ba6666b81bc9d4e1bc04d',
+  amd64: '6ed25b3b5f44fc7cc4802bd4e71535b0a55a0b693f4d60c7f134b0ee06042a33',
+  arm64: '62ef2e996f2243b00e542354359321a1fad6325906847ae49f6df1db3c2b5f5b',
 }
 
 export interface Manifest {
@@ -112,7 +112,7 @@ function withPackage<Result>(root: string, name: string, version: string, use: (
     execFileSync('npm', args, { cwd: root, stdio: ['ignore', 'ignore', 'inherit'] })
     const file = join(directory, readdirSync(directory)[0] ?? '')
     checkIntegrity(root, name, file)
-    extract({ file, cwd: directory, sync: true, strict: true })
+    extractSync({ file, cwd: directory, strict: true })
     return use(join(directory, 'package'))
   } finally {
     rmSync(directory, { recursive: true, force: true })

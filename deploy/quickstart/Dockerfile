@@ -21,13 +21,14 @@ RUN scripts/install-modules.sh
 
 # /opt/client is the essaim command for the laptop. A Mac needs another Node.js than the nodes: this names its npm package.
 ARG CLIENT_NODE=
-RUN mkdir -p /files/opt/client/bin /files/opt/client/node_modules/node/bin && \
+COPY deploy/quickstart/client-node.sh /files/opt/client/node_modules/node/bin/node
+RUN mkdir -p /files/opt/client/bin /files/opt/client/node_modules/node/lib && \
     major=$(node_modules/node/bin/node --print 'parseInt(process.versions.node)') && \
     cd /files/opt/client && \
     ln -s /usr/lib/essaim/bin/essaim bin/ && \
     ln -s /usr/lib/essaim/dist /usr/lib/essaim/package.json . && \
     if [ -z "$CLIENT_NODE" ]; then \
-      ln -s /usr/lib/essaim/node_modules/node/bin/node node_modules/node/bin/; \
+      ln -s /usr/lib/essaim/node_modules/node/bin/node /usr/lib/*/libatomic.so.1 node_modules/node/lib/; \
     else \
       npm pack --silent --pack-destination /tmp "$CLIENT_NODE@$major" && \
       tar -xzf /tmp/node-*.tgz -C node_modules/node --strip-components 1 package/bin/node; \

@@ -402,6 +402,7 @@ function detachedBody(request: IncomingMessage, clock: Clock): Readable {
 function plainDuplex(request: IncomingMessage, response: ServerResponse, contentType: string): Duplex {
   response.writeHead(200, { 'Content-Type': contentType })
   response.flushHeaders()
+  // @ts-expect-error The types of Node.js 26 allow only web streams here, although its own streams work too.
   return Duplex.from({ readable: request.readableEnded ? Readable.from([]) : request, writable: response })
 }
 

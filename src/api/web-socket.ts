@@ -45,7 +45,7 @@ export function upgradeToWebSocket(
     throw internalError('websocket', 'the client closed the connection in the middle of its handshake')
   if (!text) return createWebSocketStream(outcome.webSocket)
   // Strings become text messages. The decoder joins characters that are split between two chunks.
-  return new PassThrough({ encoding: 'utf8' }).compose<Duplex>(
+  return new PassThrough({ encoding: 'utf8' }).compose(
     createWebSocketStream(outcome.webSocket, { decodeStrings: false }),
   )
 }

@@ -2,8 +2,7 @@
 import { createReadStream, lstatSync, readdirSync, readlinkSync, type Stats } from 'node:fs'
 import { join, sep } from 'node:path'
 import { Readable } from 'node:stream'
-import { Header, type HeaderData } from 'tar/header'
-import { Pax } from 'tar/pax'
+import { Header, Pax, type HeaderData } from 'tar'
 import { failedPrecondition, messageOf, systemErrorCode } from '../shared/base/errors.ts'
 
 /** A file of this machine, or content in memory. Its name in the archive has slashes on every system. */

@@ -1,4 +1,4 @@
 /** The product's version, from package.json. */
 import packageJson from '../../package.json' with { type: 'json' }
 
-export const VERSION: string = packageJson.version
+export const VERSION = packageJson.version

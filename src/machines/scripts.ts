@@ -58,6 +58,22 @@ done
 `
 
 /**
+ * Node.js needs libatomic, which a minimal system lacks. Gives the unpacked Node.js a copy, so that nothing has to be
+ * installed for the checks.
+ */
+const LEND_LIBATOMIC = `
+node=$PWD/files/usr/lib/essaim/node_modules/node/bin/node
+if "$node" --version 2>&1 | grep -q libatomic; then
+  install -d -o _apt library
+  (cd library; apt-get -qq download libatomic1 2>/dev/null || { apt-get -qq update; apt-get -qq download libatomic1; }) >/dev/null
+  dpkg-deb --extract library/*.deb files
+  mv "$node" "$node.real"
+  printf '#!/bin/sh\\nLD_LIBRARY_PATH=%s exec %s "$@"\\n' "$PWD"/files/usr/lib/*-linux-gnu "$node.real" >"$node"
+  chmod 755 "$node"
+fi
+`
+
+/**
  * Unpacks new.deb into the directory `files`, to run its checks before anything is installed. Refuses a machine that
  * has a later version, whose containers and data this one may not understand.
  */
@@ -66,7 +82,7 @@ old=$(dpkg-query --show --showformat '\${Version}' essaim 2>/dev/null || true) n
 dpkg --compare-versions "$new" ge "$old" ||
   fail "the machine has Essaim $old, and the package has the older version $new. Nothing was changed. Give a newer one with --package, or delete Essaim and its data there with apt-get purge"
 dpkg-deb --extract new.deb files
-`
+${LEND_LIBATOMIC}`
 
 const DEPENDENCIES = `with_apt satisfy --no-install-recommends "$(dpkg-deb --field new.deb Depends)"\n`
 

@@ -7,7 +7,7 @@ import { spawn } from 'node:child_process'
 import { join } from 'node:path'
 import { json } from 'node:stream/consumers'
 import { after, before, test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import type { Release } from '../../src/shared/api-types/releases.ts'
 import { eventually, PRODUCT, TestCluster } from '../kit/cluster.ts'
 import { withConsent } from '../kit/consent.ts'
@@ -156,7 +156,7 @@ const FAULTS: Readonly<Record<string, fc.Arbitrary<Behaviour>>> = {
 
 for (const [fault, behaviours] of Object.entries(FAULTS))
   test(`a version that ${fault} is not complete, and rolls back`, async (t) => {
-    const [behaviour] = fc.sample(behaviours, { seed: SEED, numRuns: 1 })
+    const [behaviour] = await fc.sample(behaviours, { seed: SEED, numRuns: 1 })
     using _version = writeVersion('faulty', behaviour)
     await underLoad(async () => {
       const { status, stdout, stderr } = await project.try('dev', 'essaim stack deploy --format json gallery')

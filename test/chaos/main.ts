@@ -128,6 +128,7 @@ async function keepCalling(world: World, signal: AbortSignal): Promise<void> {
 
 /** Rejects on SIGINT or SIGTERM, so that the machines and their disks are removed. */
 async function interrupted(): Promise<never> {
+  // eslint-disable-next-line @typescript-eslint/no-unsafe-class-instance-assignment -- `process` is an EventEmitter
   await Promise.race([once(process, 'SIGINT'), once(process, 'SIGTERM')])
   throw new Error('the run was interrupted')
 }

@@ -8,7 +8,7 @@ import { existsSync, mkdtempSync, rmSync, truncateSync, writeFileSync } from 'no
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { DOCKER, eventually, PRODUCT, TestCluster, type TestHost } from '../kit/cluster.ts'
 import { settledTasks } from '../kit/service-tasks.ts'
 import { splitFrames } from '../kit/unframe.ts'
@@ -40,9 +40,9 @@ const TEXT = fc.oneof(
 
 /** The lines of each slot, in the order in which they are written. A number makes each line unique. */
 const OUTPUT = new Map(
-  SLOTS.map((slot) => {
-    const texts = fc.sample(TEXT, { seed: SEED + slot, numRuns: PARTS.length * LINES_PER_PART })
-    return [slot, texts.map((text, index) => `${slot}/${index} ${text}`)]
+  await Array.fromAsync(SLOTS, async (slot) => {
+    const texts = await fc.sample(TEXT, { seed: SEED + slot, numRuns: PARTS.length * LINES_PER_PART })
+    return [slot, texts.map((text, index) => `${slot}/${index} ${text}`)] as const
   }),
 )
 

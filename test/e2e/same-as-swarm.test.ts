@@ -11,7 +11,7 @@ import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
 import { after, before, test } from 'node:test'
 import { isDeepStrictEqual } from 'node:util'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { writeDemoRootfs } from '../../deploy/quickstart/demo-image.ts'
 import { DOCKER_20_10, eventually, ROOT, runCommand, TestCluster } from '../kit/cluster.ts'
 import { ANY_TEMPLATE, CHANGES, CREATIONS, TEMPLATES } from '../kit/swarm-choices.ts'
@@ -148,7 +148,7 @@ for (const kind of Object.keys(CREATIONS) as Kind[])
       if (!found.some((each) => each.startsWith(`${kind} with`))) alike.push(choice)
     }
     const combinations = fc.shuffledSubarray(alike, { minLength: 2, maxLength: 4 })
-    for (const choices of fc.sample(combinations, { seed: SEED, numRuns: 15 * SCALE }))
+    for (const choices of await fc.sample(combinations, { seed: SEED, numRuns: 15 * SCALE }))
       differences.push(...(await compareCreation(kind, choices)))
     assertIntended(differences)
   })
@@ -183,11 +183,10 @@ test(`a generated update replaces the same tasks, and their containers see the s
   const differences = [...compare('container', last[0].seen, last[1].seen)]
   // Only a new container sees new labels. Without a forced update, they would appear when only dockerd replaces its
   // task.
-  const choices = fc
-    .sample(fc.constantFrom(...listChoices(CHANGES)), { seed: SEED, numRuns: 6 * SCALE })
-    .flatMap((choice, at): Choice[] =>
-      choice[0] === 'Labels' ? [choice, ['TaskTemplate.ForceUpdate', at + 2]] : [choice],
-    )
+  const sampled = await fc.sample(fc.constantFrom(...listChoices(CHANGES)), { seed: SEED, numRuns: 6 * SCALE })
+  const choices = sampled.flatMap((choice, at): Choice[] =>
+    choice[0] === 'Labels' ? [choice, ['TaskTemplate.ForceUpdate', at + 2]] : [choice],
+  )
   for (const choice of choices) {
     await onBoth((socket) =>
       eventually('the update to be accepted', async () => {
@@ -241,7 +240,7 @@ test(`generated templates are refused as by dockerd, or give the same text (seed
     return call(socket, 'POST', '/services/create?resolveImage=0', { ...spec, Name: 'texts' })
   }
   const valid: string[] = []
-  for (const template of fc.sample(ANY_TEMPLATE, { seed: SEED, numRuns: 40 * SCALE })) {
+  for (const template of await fc.sample(ANY_TEMPLATE, { seed: SEED, numRuns: 40 * SCALE })) {
     const [theirs, ours] = await onBoth(async (socket) => {
       const { status } = await create(socket, [`T=${template}`], 0)
       if (status === 201) await call(socket, 'DELETE', '/services/texts')

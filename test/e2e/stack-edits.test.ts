@@ -1,7 +1,7 @@
 /** Ordinary edits of a stack with a database. `EDITS=200 SEED=7` runs more of them, or other ones. */
 import assert from 'node:assert/strict'
 import { after, before } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { loadImages } from '../apps/images.ts'
 import { eventually, TestCluster, type TestHost } from '../kit/cluster.ts'
 import { Database } from '../kit/databases.ts'
@@ -96,7 +96,7 @@ scenario(
 )
 
 scenario(`${EDITS} random edits with both clients lose no row, and every task that waits says why`, async () => {
-  for (const edit of fc.sample(stackEdit, { numRuns: EDITS, seed: SEED })) {
+  for (const edit of await fc.sample(stackEdit, { numRuns: EDITS, seed: SEED })) {
     console.log(JSON.stringify(edit))
     try {
       await stack.apply(edit)

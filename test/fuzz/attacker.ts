@@ -6,7 +6,7 @@ import { createSocket } from 'node:dgram'
 import { connect, type Socket } from 'node:net'
 import { duplexPair, Transform, type Duplex } from 'node:stream'
 import { connect as connectTls } from 'node:tls'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { PORTS, type Case, type PortFacts, type PortKind, type PortName } from './ports.ts'
 
 export interface Place {
@@ -116,7 +116,7 @@ async function shout({ host = '', port = 0 }: Place, { parts }: Case): Promise<s
 
 export async function attack({ port, seed, cases, place, facts }: Round): Promise<Outcome> {
   const kind: PortKind = PORTS[port]
-  const all = fc.sample(kind.cases(facts), { seed, numRuns: cases })
+  const all = await fc.sample(kind.cases(facts), { seed, numRuns: cases })
   const serverErrors: string[] = []
   let responses = 0
   const next = all[Symbol.iterator]()

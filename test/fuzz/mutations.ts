@@ -1,5 +1,5 @@
 /** fast-check arbitraries that corrupt valid input: bytes, lists of parts, protobuf fields and JSON. */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 
 const INTERESTING = [0, 1, 0x7f, 0x80, 0xff]
 const LENGTHS = [0, 1, 255, 4_096, 70_000]
@@ -85,7 +85,7 @@ function encodeVarint(value: bigint): Buffer {
 }
 
 /** Fields of any number, type and nesting, so that some fit any message type. */
-export const anyProtobuf: fc.Arbitrary<Buffer> = fc.letrec<{ message: Buffer; field: Buffer }>((tie) => ({
+export const anyProtobuf = fc.letrec<{ message: Buffer; field: Buffer }>((tie) => ({
   message: fc.array(tie('field'), { maxLength: 6 }).map((fields) => Buffer.concat(fields)),
   field: fc
     .tuple(
@@ -189,9 +189,6 @@ function replaced(json: Json, count: { left: number }, instead: Json): Json {
   if (Array.isArray(json)) return json.map((child: Json) => (count.left < 0 ? child : replaced(child, count, instead)))
   if (typeof json !== 'object' || json === null) return json
   return Object.fromEntries(
-    Object.entries(json).map(([name, child]: [string, Json]) => [
-      name,
-      count.left < 0 ? child : replaced(child, count, instead),
-    ]),
+    Object.entries(json).map(([name, child]) => [name, count.left < 0 ? child : replaced(child, count, instead)]),
   )
 }

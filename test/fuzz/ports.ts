@@ -1,5 +1,5 @@
 /** Lists each port of a node, with the clients and the input that the fuzzer uses for it. */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { WEBHOOK_PATH } from '../../src/shared/api-types/swarm.ts'
 import {
   FrameType,

@@ -19,7 +19,7 @@ export interface TestClient extends AsyncDisposable {
 
 export function createSessionServer(serve: (stream: ServedStream) => Promise<void>): Http2Server {
   const server = createServer()
-  server.on('stream', (stream, headers) => {
+  server.on('stream', (stream: ServerHttp2Stream, headers) => {
     // The engine may cancel the call at any time.
     stream.on('error', () => undefined)
     stream.respond({ ':status': 200, 'content-type': 'application/grpc' }, { waitForTrailers: true })

@@ -315,7 +315,7 @@ export class TestCluster implements AsyncDisposable {
   }
 
   /** Imports the demo image on the given hosts, by default on all. */
-  async importDemoImage(tag: string, hosts: readonly TestHost[] = this.hosts): Promise<void> {
+  async importDemoImage(tag: string, hosts = this.hosts): Promise<void> {
     const { directory, archive } = await writeDemoRootfs()
     try {
       const changes = DEMO_IMAGE_CHANGES.flatMap((change) => ['--change', change])

@@ -41,6 +41,8 @@ import { startCluster, type TestCluster } from '../unit/manager/control/cluster.
 import { runHandlers } from '../../src/manager/stacks/runs/index.ts'
 import { unavailable } from '../../src/shared/base/errors.ts'
 import { tagHandlers } from '../../src/manager/stacks/tags/index.ts'
+import type { RaftNode } from '../../src/manager/raft/contract.ts'
+import type { NetworkPlane } from '../../src/overlay/contract.ts'
 import { createFaults } from './basics.ts'
 
 const refuseCall = (): Promise<never> => Promise.reject(unavailable('no-node', 'there are no nodes'))
@@ -82,7 +84,7 @@ export class ManagerApi implements AsyncDisposable {
     const managers = { call: () => Promise.reject(new Error('there is one manager')), close: () => undefined }
     const { store } = cluster
     // Nothing here changes the managers.
-    const raft = { status: () => ({ members: [] }) } as never
+    const raft = { status: () => ({ members: [] }) } as unknown as RaftNode
     const parts = { store, raft, clock: systemClock(), random: systemRandom, logger: silentLogger, recoveredAtMs: 0 }
     const usage = { reports: () => new Map(), samples: () => new Map() }
     const handlers = {
@@ -139,7 +141,7 @@ export class ManagerApi implements AsyncDisposable {
     })
     let names = 0
     // The node has no containers, and no networks that others could use.
-    const plane = { networks: () => [], network: () => undefined, sandboxes: () => [] } as never
+    const plane = { networks: () => [], network: () => undefined, sandboxes: () => [] } as unknown as NetworkPlane
     const services: Parameters<typeof serviceRoutes>[0] = {
       control,
       pinImages: (ctx, spec, current) =>

@@ -8,7 +8,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { setTimeout as delay } from 'node:timers/promises'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { eventually } from './cluster.ts'
 import { findToken, withConsent } from './consent.ts'
 import { MistakesScene, type ShopEdit } from './mistakes-scene.ts'
@@ -208,11 +208,15 @@ const CHOICES = fc.record({
 })
 
 /** Every episode comes once, in a random order, before any comes again. */
-function generateEpisodes(seed: number, count: number, only: string): readonly (Choices & { readonly name: string })[] {
+async function generateEpisodes(
+  seed: number,
+  count: number,
+  only: string,
+): Promise<readonly (Choices & { readonly name: string })[]> {
   const options = { numRuns: count, seed, unbiased: true }
   const kinds = Object.keys(EPISODES).filter((name) => new RegExp(only).test(name))
-  const names = fc.sample(fc.shuffledSubarray(kinds, { minLength: kinds.length }), options).flat()
-  return fc.sample(CHOICES, options).map((choices, index) => ({ name: names[index]!, ...choices }))
+  const names = (await fc.sample(fc.shuffledSubarray(kinds, { minLength: kinds.length }), options)).flat()
+  return (await fc.sample(CHOICES, options)).map((choices, index) => ({ name: names[index]!, ...choices }))
 }
 
 async function printState(scene: MistakesScene): Promise<void> {
@@ -245,7 +249,7 @@ export function testMistakes({ seed, stepCount, only }: Selection): void {
       // out.
       await scene.run(`essaim exec shop_db.1 sync ${DATA}/pg_hba.conf`)
       const lastCheck = scene.checkCount + stepCount
-      for (const episode of generateEpisodes(seed, stepCount, only)) {
+      for (const episode of await generateEpisodes(seed, stepCount, only)) {
         console.log(JSON.stringify(episode))
         await EPISODES[episode.name]!(scene, episode)
         await scene.check()

@@ -1,5 +1,5 @@
 /** A private Sigstore installation in memory, and images that it has signed as Docker's GitHub Builder does. */
-import { createHash, generateKeyPairSync, sign, X509Certificate, type KeyPairKeyObjectResult } from 'node:crypto'
+import { createHash, generateKeyPairSync, sign, X509Certificate, type KeyObject } from 'node:crypto'
 import { initializeCA, initializeCTLog, initializeTLog, initializeTSA } from '@sigstore/mock'
 import type { OciDescriptor } from '../../src/shared/api-types/images.ts'
 import { MEDIA } from '../../src/runtime/image/manifest.ts'
@@ -16,7 +16,12 @@ export const LOG_URL = 'https://log.test'
 export const TIMESTAMP_URL = 'https://time.test'
 const IN_TOTO = 'application/vnd.in-toto+json'
 
-const newKeys = (): KeyPairKeyObjectResult => generateKeyPairSync('ec', { namedCurve: 'P-256' })
+interface KeyPair {
+  readonly publicKey: KeyObject
+  readonly privateKey: KeyObject
+}
+
+const newKeys = (): KeyPair => generateKeyPairSync('ec', { namedCurve: 'P-256' })
 const sha256 = (content: Buffer): Buffer => createHash('sha256').update(content).digest()
 const bytes = (view: ArrayBufferView): Buffer => Buffer.from(view.buffer, view.byteOffset, view.byteLength)
 const base64 = (view: ArrayBufferView): string => bytes(view).toString('base64')
@@ -77,10 +82,7 @@ const trustedLog = (baseUrl: string, key: Buffer) => ({
   },
 })
 
-async function issue(
-  authority: Awaited<ReturnType<typeof initializeCA>>,
-  keys: KeyPairKeyObjectResult,
-): Promise<Buffer> {
+async function issue(authority: Awaited<ReturnType<typeof initializeCA>>, keys: KeyPair): Promise<Buffer> {
   const certificate = await authority.issueCertificate({
     publicKey: keys.publicKey.export({ format: 'der', type: 'spki' }),
     subjectAltName: SIGNER.SubjectAlternativeName,

@@ -5,7 +5,7 @@
 import assert from 'node:assert/strict'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { eventually, type TestCluster, type TestHost } from './cluster.ts'
 import { findToken } from './consent.ts'
 import type { Database } from './databases.ts'

@@ -1,5 +1,5 @@
 /** The values from which test/e2e/same-as-swarm.test.ts generates its requests: usual ones, odd ones and wrong ones. */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 
 const NAMES = ['a', 'A_b', 'a.b', 'a b', '_x', '-x', 'x-', 'x_', 'é', 'a/b', 'host', 'x'.repeat(63), 'x'.repeat(65)]
 const LABELS = [{}, { a: '' }, { 'a b': '{{.Task.Slot}}' }]

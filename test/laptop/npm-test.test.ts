@@ -7,14 +7,15 @@ import { commandsOf } from '../kit/page.ts'
 import { Laptop } from './laptop.ts'
 import { serveRegistries } from './registries.ts'
 
-/** Stands in for node:24-slim, which adds nothing to debian:12-slim but Node.js and its package managers. */
+/** Stands in for node:26-slim, which adds nothing to Debian but Node.js, its libraries and its package managers. */
 const NODE_DOCKERFILE = `FROM debian:12-slim AS download
 RUN apt-get update -qq && apt-get install -y -qq --no-install-recommends npm >/dev/null
 WORKDIR /download
-RUN npm pack --silent node-linux-${process.arch}@24 npm@11
+RUN npm pack --silent node-linux-${process.arch}@26 npm@11
 RUN for name in node npm; do mkdir $name && tar -xzf $name-*.tgz -C $name --strip-components 1 || exit; done
 
 FROM debian:12-slim
+RUN apt-get update -qq && apt-get install -y -qq libatomic1 >/dev/null
 COPY --from=download /download/node/bin/node /usr/local/bin/
 COPY --from=download /download/npm /usr/local/lib/node_modules/npm
 RUN ln -s ../lib/node_modules/npm/bin/npm-cli.js /usr/local/bin/npm
@@ -26,7 +27,7 @@ const registries = await serveRegistries(process.env['ESSAIM_TEST_RELAYS'] ?? as
 before(async () => {
   await laptop.startDocker()
   await laptop.importDebian()
-  await laptop.succeed('docker build --tag node:24-slim -', NODE_DOCKERFILE)
+  await laptop.succeed('docker build --tag node:26-slim -', NODE_DOCKERFILE)
 })
 
 after(async () => {

@@ -6,7 +6,7 @@ import assert from 'node:assert/strict'
 import { mkdirSync } from 'node:fs'
 import { join, relative } from 'node:path'
 import { after, before } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { loadImages } from '../apps/images.ts'
 import { inTask } from '../kit/backup-cluster.ts'
 import { TestCluster, type TestHost } from '../kit/cluster.ts'
@@ -58,7 +58,7 @@ scenario(`${EDITS} generated edits of a built database and of uploads leave no d
   await inTask(m1, 'shop_web', 'mkdir -p /uploads/old; echo dog | tee /uploads/old/photo')
   assert.match(await stack.refuse({ uploads: [UPLOADS, 'files:/uploads/old'] }), /hide the files in shop_uploads\/old/)
   await stack.change({ uploads: [UPLOADS, 'files:/uploads/new'] })
-  for (const edit of fc.sample(edits, { numRuns: EDITS, seed: SEED })) {
+  for (const edit of await fc.sample(edits, { numRuns: EDITS, seed: SEED })) {
     const isHarmless = findsItsData({ ...stack.file, ...edit })
     console.log(JSON.stringify({ isHarmless, edit }))
     // The plan cannot see that a new image moves the directory along with the mount, so it may ask.

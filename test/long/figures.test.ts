@@ -5,7 +5,7 @@
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
 import { after, before, test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import type { CurrentUsage, MetricName, MetricsHistory } from '../../src/shared/api-types/metrics.ts'
 import { eventually, TestCluster, type TestHost } from '../kit/cluster.ts'
 import { COUNT_DISKS } from '../kit/disk-counters.ts'
@@ -14,9 +14,9 @@ import { Shell } from '../kit/shell.ts'
 const SEED = Number(process.env['ESSAIM_TEST_SEED'] ?? 1)
 const MIB = 2 ** 20
 /** In MiB. They differ, so that two figures cannot change places. */
-const [WRITTEN = 0, READ = 0, RECEIVED = 0, SENT = 0] = fc
-  .sample(fc.nat(7), { seed: SEED, numRuns: 4 })
-  .map((more, index) => 80 - 16 * index + more)
+const [WRITTEN = 0, READ = 0, RECEIVED = 0, SENT = 0] = (await fc.sample(fc.nat(7), { seed: SEED, numRuns: 4 })).map(
+  (more, index) => 80 - 16 * index + more,
+)
 /** Headers of packets, and the file system's own blocks. */
 const OVERHEAD = 0.08
 const UNITS: Readonly<Record<string, number>> = { B: 1, kB: 1e3, MB: 1e6, KiB: 1_024, MiB: MIB, GiB: 2 ** 30 }

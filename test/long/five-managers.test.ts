@@ -39,14 +39,14 @@ function first<T>(all: readonly T[]): T {
 }
 
 /** Returns the hosts whose manager is serving. */
-async function managers(among: readonly TestHost[] = hosts): Promise<readonly TestHost[]> {
+async function managers(among = hosts): Promise<readonly TestHost[]> {
   const serving = await Promise.all(
     among.map(async (host) => (await managerState(host).catch(() => undefined))?.leaderNodeId),
   )
   return among.filter((_, at) => (serving[at] ?? '') !== '')
 }
 
-function votersAre(count: number, among: readonly TestHost[] = hosts): Promise<true> {
+function votersAre(count: number, among = hosts): Promise<true> {
   return eventually(
     `${count} voters`,
     async () => {

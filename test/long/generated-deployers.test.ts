@@ -7,7 +7,7 @@ import { readFileSync, writeFileSync } from 'node:fs'
 import { BlockList } from 'node:net'
 import { after, before, test } from 'node:test'
 import { setTimeout as delay } from 'node:timers/promises'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { eventually, type TestHost } from '../kit/cluster.ts'
 import { GitScene } from '../kit/git.ts'
 
@@ -18,9 +18,9 @@ let scene: GitScene
 let worker: TestHost
 let version = 0
 
-const sample = <T>(arbitrary: fc.Arbitrary<T>, numRuns: number): T[] => fc.sample(arbitrary, { seed, numRuns })
-const shuffle = <T>(items: readonly T[]): T[] =>
-  sample(fc.shuffledSubarray([...items], { minLength: items.length }), 1)[0]!
+const sample = <T>(arbitrary: fc.Arbitrary<T>, numRuns: number): Promise<T[]> => fc.sample(arbitrary, { seed, numRuns })
+const shuffle = async <T>(items: readonly T[]): Promise<T[]> =>
+  (await sample(fc.shuffledSubarray([...items], { minLength: items.length }), 1))[0]!
 
 function toCompose(keys: object, constraints = [ON_MANAGER], volume: object = {}): string {
   const deploy = { update_config: { monitor: '1ms' }, placement: { constraints } }
@@ -80,7 +80,7 @@ const IMAGE_USES: readonly (readonly [dockerfile: string, options?: object])[] =
 ]
 
 test('a build reads an image only while it is granted, however it names the image', async () => {
-  for (const [index, [dockerfile, options]] of shuffle(IMAGE_USES).entries()) {
+  for (const [index, [dockerfile, options]] of (await shuffle(IMAGE_USES)).entries()) {
     const author = AUTHORS[index % AUTHORS.length]!
     await scene.run('essaim stack grant blog --image private; essaim stack grant shop --image private')
     assert.equal(await build(author, dockerfile, { scale: 0 }, options), '', `${author}: ${dockerfile}`)
@@ -97,7 +97,7 @@ test("the volumes of a file, an image and the image's parent count together", as
   const toPaths = (prefix: string, length: number): string[] =>
     Array.from({ length }, (_, index) => `/${prefix}${index}`)
   const count = fc.integer({ min: 1, max: 39 })
-  const cases = sample(fc.tuple(count, count, fc.constantFrom('VOLUME', 'ONBUILD VOLUME')), AUTHORS.length)
+  const cases = await sample(fc.tuple(count, count, fc.constantFrom('VOLUME', 'ONBUILD VOLUME')), AUTHORS.length)
   for (const [index, [inFile, inParent, instruction]] of cases.entries()) {
     const dockerfile = `FROM base:1 AS parent
 ${instruction} ${toPaths('parent', inParent).join(' ')}
@@ -124,7 +124,7 @@ test('a worker gets the data of a replicated volume only while the constraints a
     label: () => scene.run('essaim node update --label-add trusted=no w1'),
   }
   await deploy(ON_MANAGER)
-  for (const [name, exclude] of shuffle(Object.entries(exclusions))) {
+  for (const [name, exclude] of await shuffle(Object.entries(exclusions))) {
     await scene.run('essaim node update --label-add trusted=yes w1')
     await deploy('node.labels.trusted!=no')
     await write(`before-${name}`)
@@ -143,7 +143,7 @@ test('a worker gets the data of a replicated volume only while the constraints a
 })
 
 test("an allowlist admits the same spellings of an IPv4 address as Node.js's BlockList", async () => {
-  const ranges = sample(fc.tuple(fc.ipV4(), fc.integer({ min: 8, max: 32 })), 5)
+  const ranges = await sample(fc.tuple(fc.ipV4(), fc.integer({ min: 8, max: 32 })), 5)
   const oracle = new BlockList()
   for (const [address, bits] of ranges) oracle.addSubnet(address, bits)
   const labels = {
@@ -181,7 +181,7 @@ const GRANTS = [
 ]
 
 test('each way to grant a stack lists exactly what is left under its name', async () => {
-  const cases = sample(fc.subarray(Object.entries(LEFTOVERS), { minLength: 3 }), GRANTS.length)
+  const cases = await sample(fc.subarray(Object.entries(LEFTOVERS), { minLength: 3 }), GRANTS.length)
   for (const [index, leftovers] of cases.entries()) {
     await scene.run([`STACK=old${index}`, ...leftovers.map(([, script]) => script)].join('\n'))
     const output = await scene.run(`exec 2>&1; STACK=old${index}; ${GRANTS[index]}`)

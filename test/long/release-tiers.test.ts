@@ -4,7 +4,7 @@
  */
 import assert from 'node:assert/strict'
 import { after, before, test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { loadImages } from '../apps/images.ts'
 import { TestCluster } from '../kit/cluster.ts'
 import { withConsent } from '../kit/consent.ts'
@@ -65,7 +65,7 @@ function toComposeFile(stack: string, all: readonly Tier[], versions: readonly s
   return JSON.stringify({ services: Object.fromEntries(services), volumes: { data0: {}, data1: {}, data2: {} } })
 }
 
-for (const [number, sample] of fc.sample(stacks, SAMPLES).entries()) {
+for (const [number, sample] of (await fc.sample(stacks, SAMPLES)).entries()) {
   const all = sample.all.slice(number % 3)
   test(`good changes lose no request, and a broken one fails: ${JSON.stringify(all)}`, async (t) => {
     const stack = `site${number}`

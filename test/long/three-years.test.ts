@@ -57,7 +57,7 @@ async function boot(host: TestHost): Promise<void> {
 }
 
 /** Timers are monotonic, so a running daemon would not notice that days have passed. */
-async function passDays(count: number, returning: readonly TestHost[] = cluster.hosts): Promise<void> {
+async function passDays(count: number, returning = cluster.hosts): Promise<void> {
   await Promise.all(cluster.hosts.map(({ host }) => host.kill()))
   // The lock of a killed restic expires after 30 minutes, but restic runs in a sandbox and does not see the days pass.
   for (const lock of globSync(join(target, '**/locks/*'))) rmSync(lock)

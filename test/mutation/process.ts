@@ -3,7 +3,7 @@ import { readFileSync, writeSync } from 'node:fs'
 import { registerHooks } from 'node:module'
 import { afterEach, beforeEach, describe, test, type TestContext } from 'node:test'
 import { fileURLToPath, pathToFileURL } from 'node:url'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { EVENT_DESCRIPTOR, type TestEvent, type TestJob } from './contract.ts'
 import { selection } from './selection.ts'
 

@@ -161,7 +161,7 @@ export class MixedUser {
     }
   }
 
-  #listServices(names: readonly string[] = this.#names): readonly Service[] {
+  #listServices(names = this.#names): readonly Service[] {
     return names.flatMap((name) => this.#scene.service(name) ?? [])
   }
 

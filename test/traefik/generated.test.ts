@@ -1,7 +1,7 @@
 /** Generated routers and requests. `ROUNDS` and `SEED` come from scripts/test-traefik.sh. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import type { Labels } from '../../src/shared/http-routes/index.ts'
 import { startApplication } from '../integration/ingress/application.ts'
 import { compare, differences, type Outcome, type Request } from './proxies.ts'
@@ -111,28 +111,27 @@ const router = one('v3' as const, 'v3' as const, 'v2' as const).chain((syntax) =
 )
 
 /** Returns the services of a round. No two routers have the same priority, because Traefik would choose either. */
-function generateServices(seed: number): Record<string, Labels> {
+async function generateServices(seed: number): Promise<Record<string, Labels>> {
   const taken = new Set<number>()
-  const services = fc
-    .sample(router, { seed, numRuns: ROUTERS })
-    .map(({ syntax, rule, middlewares, hasPriority }, at) => {
-      const length = Buffer.byteLength(rule)
-      let priority = hasPriority ? 1 + ((at * 37) % 100) : length
-      while (taken.has(priority)) priority += 1
-      taken.add(priority)
-      const options = middlewares.flatMap((labels, position) =>
-        Object.entries(labels).map(([key, text]) => [`middlewares.r${at}m${position}.${key}`, text] as const),
-      )
-      const labels = {
-        [`routers.r${at}.rule`]: rule,
-        [`routers.r${at}.rulesyntax`]: syntax,
-        ...(priority !== length && { [`routers.r${at}.priority`]: String(priority) }),
-        ...(middlewares.length > 0 && {
-          [`routers.r${at}.middlewares`]: middlewares.map((_, position) => `r${at}m${position}`).join(),
-        }),
-      }
-      return [`r${at}`, { ...labels, ...Object.fromEntries(options) }] as const
-    })
+  const routers = await fc.sample(router, { seed, numRuns: ROUTERS })
+  const services = routers.map(({ syntax, rule, middlewares, hasPriority }, at) => {
+    const length = Buffer.byteLength(rule)
+    let priority = hasPriority ? 1 + ((at * 37) % 100) : length
+    while (taken.has(priority)) priority += 1
+    taken.add(priority)
+    const options = middlewares.flatMap((labels, position) =>
+      Object.entries(labels).map(([key, text]) => [`middlewares.r${at}m${position}.${key}`, text] as const),
+    )
+    const labels = {
+      [`routers.r${at}.rule`]: rule,
+      [`routers.r${at}.rulesyntax`]: syntax,
+      ...(priority !== length && { [`routers.r${at}.priority`]: String(priority) }),
+      ...(middlewares.length > 0 && {
+        [`routers.r${at}.middlewares`]: middlewares.map((_, position) => `r${at}m${position}`).join(),
+      }),
+    }
+    return [`r${at}`, { ...labels, ...Object.fromEntries(options) }] as const
+  })
   return Object.fromEntries(services)
 }
 
@@ -236,8 +235,8 @@ function knownDifference({ url }: Request, traefik: Outcome, essaim: Outcome): s
 
 for (let seed = SEED; seed < SEED + ROUNDS; seed += 1) {
   test(`generated routers treat generated requests alike (seed ${seed})`, async (t) => {
-    const services = generateServices(seed)
-    const results = await compare({ services }, fc.sample(request, { seed, numRuns: REQUESTS }))
+    const services = await generateServices(seed)
+    const results = await compare({ services }, await fc.sample(request, { seed, numRuns: REQUESTS }))
     const verdicts = results.map(({ request, traefik, essaim }) => {
       const found = differences(traefik, essaim)
       if (found.length === 0) return essaim.status === 404 ? 'unrouted' : 'equal'

@@ -5,7 +5,7 @@
 import assert from 'node:assert/strict'
 import { hash } from 'node:crypto'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import type { Labels } from '../../src/shared/http-routes/index.ts'
 import { startApplication } from '../integration/ingress/application.ts'
 import { compare, type Outcome, type Request, type Setup } from './proxies.ts'
@@ -104,9 +104,9 @@ const isRefused = ({ status }: Outcome): boolean => status === 401 || status ===
 
 for (let seed = SEED; seed < SEED + ROUNDS; seed += 1) {
   test(`no generated request passes by a guard that Traefik applies (seed ${seed})`, async () => {
-    const [sampled] = fc.sample(setup, { seed, numRuns: 1 })
+    const [sampled] = await fc.sample(setup, { seed, numRuns: 1 })
     const generated = seed % 2 === 0 ? { ...sampled!, ...NOT_IMPORTED } : sampled!
-    const results = await compare(generated, fc.sample(visit, { seed, numRuns: VISITS }).flat())
+    const results = await compare(generated, (await fc.sample(visit, { seed, numRuns: VISITS })).flat())
     const labelsOf = ({ received }: Outcome) => generated.services[`r${Number(received?.task.split('.')[3]) - 1}`] ?? {}
     const faults = results.filter(({ request, traefik, essaim }, at) => {
       if (request.url.startsWith('http:')) return traefik.status !== essaim.status && traefik.status !== 404

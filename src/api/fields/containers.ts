@@ -9,7 +9,7 @@ import { PARTS, withInnerFields } from './container-parts.ts'
 
 const EXEC = 'test/integration/daemon/fields.test.ts: exec'
 
-export const EXEC_CREATE_FIELDS: readonly Field[] = fieldsUnder('', [
+export const EXEC_CREATE_FIELDS = fieldsUnder('', [
   ['AttachStdin', 'flag', 'a standard input'],
   ['AttachStdout', 'flag', 'attaches standard output'],
   ['AttachStderr', 'flag', 'attaches standard error'],
@@ -24,7 +24,7 @@ export const EXEC_CREATE_FIELDS: readonly Field[] = fieldsUnder('', [
   ['WorkingDir', 'text', 'working directory', { since: 35 }],
 ])
 
-export const EXEC_START_FIELDS: readonly Field[] = fieldsUnder('', [
+export const EXEC_START_FIELDS = fieldsUnder('', [
   ['Detach', 'flag', 'does not wait, and attaches nothing', { test: EXEC }],
   ['Tty', 'flag', 'raw output instead of multiplexed frames', { test: EXEC }],
   ['ConsoleSize', 'integers', 'initial size of the terminal: height, width', { since: 42, test: EXEC }],

@@ -39,7 +39,7 @@ const INIT = 'test/unit/api/request-fields.test.ts: an init'
 const JOIN = 'test/unit/api/request-fields.test.ts: a join'
 const PAYLOAD = 'test/unit/api/request-fields.test.ts: a secret and a config'
 
-const VOLUME_CREATE_FIELDS: readonly Field[] = fieldsUnder('', [
+const VOLUME_CREATE_FIELDS = fieldsUnder('', [
   ['Name', 'text', 'name of the volume; generated when empty'],
   ['Driver', 'text', 'local, or a volume plugin'],
   ['DriverOpts', 'labels', 'type, device and o, as for mount'],

@@ -6,7 +6,7 @@ const PLUGINS = 'test/integration/daemon/network-plugins.test.ts: an IPAM plugin
 const IPV6 = 'test/integration/overlay/ipv6.test.ts: a bridge network with IPv6'
 const CONFIGURATIONS = 'test/integration/overlay/local.test.ts: take their settings from a config-only network'
 
-export const NETWORK_CREATE_FIELDS: readonly Field[] = fieldsUnder('', [
+export const NETWORK_CREATE_FIELDS = fieldsUnder('', [
   ['Name', 'text', 'name of the network'],
   ['CheckDuplicate', 'flag', 'none: names are always unique, as with Docker since 1.44'],
   ['Driver', 'text', 'bridge, macvlan, ipvlan, host, null, overlay or a plugin'],
@@ -71,7 +71,7 @@ export const NETWORK_CONNECT_FIELDS: readonly Field[] = [
   ...ENDPOINT_FIELDS.map((field) => ({ ...field, path: `EndpointConfig.${field.path}` })),
 ]
 
-export const NETWORK_DISCONNECT_FIELDS: readonly Field[] = fieldsUnder('', [
+export const NETWORK_DISCONNECT_FIELDS = fieldsUnder('', [
   ['Container', 'text', 'id or name of the container'],
   [
     'Force',

@@ -62,7 +62,7 @@ export const SWARM_INIT_FIELDS: readonly Field[] = [
   ...SPEC.map((field) => ({ ...field, path: `Spec.${field.path}` })),
 ]
 
-export const SWARM_JOIN_FIELDS: readonly Field[] = fieldsUnder('', [
+export const SWARM_JOIN_FIELDS = fieldsUnder('', [
   ['ListenAddr', 'text', 'where a manager listens'],
   ['AdvertiseAddr', 'text', 'address that others use'],
   ['DataPathAddr', 'text', 'address of the VXLAN tunnels'],
@@ -71,11 +71,9 @@ export const SWARM_JOIN_FIELDS: readonly Field[] = fieldsUnder('', [
   ['Availability', 'text', 'active, pause or drain'],
 ])
 
-export const SWARM_UNLOCK_FIELDS: readonly Field[] = fieldsUnder('', [
-  ['UnlockKey', 'text', 'decrypts the keys of this manager'],
-])
+export const SWARM_UNLOCK_FIELDS = fieldsUnder('', [['UnlockKey', 'text', 'decrypts the keys of this manager']])
 
-export const NODE_UPDATE_FIELDS: readonly Field[] = fieldsUnder('', [
+export const NODE_UPDATE_FIELDS = fieldsUnder('', [
   ['Name', 'text', 'name of the node besides its hostname'],
   ['Labels', 'labels', 'labels of the node, for constraints'],
   ['Role', 'text', 'worker or manager'],

@@ -173,7 +173,7 @@ class LogPrinter {
       else {
         const timeEnd = data.indexOf(' ')
         const time = data.toString('latin1', 0, timeEnd)
-        const prefix: string = `${isInLine ? '\n' : ''}${name}${this.#formatTime(time)}`
+        const prefix = `${isInLine ? '\n' : ''}${name}${this.#formatTime(time)}`
         await this.#write(Buffer.concat([Buffer.from(prefix), data.subarray(timeEnd + 1)]))
         this.#printedUntil.set(task.ID, time)
       }

@@ -1,6 +1,6 @@
 /** Exports and imports a context as a tar file with meta.json and tls/docker/*.pem. Docker uses the same format. */
 import { buffer } from 'node:stream/consumers'
-import { Parser } from 'tar/parse'
+import { entriesSync } from 'tar'
 import { invalidArgument } from '../../shared/base/errors.ts'
 import { packTar } from '../tar.ts'
 import type { ContextMeta, TlsMaterial } from './store.ts'
@@ -22,25 +22,23 @@ export function packContext(meta: ContextMeta, tls: TlsMaterial): Promise<Buffer
 export function unpackContext(archive: Buffer): { readonly meta: ContextMeta; readonly tls: TlsMaterial } {
   if (archive.length > MAX_ARCHIVE_BYTES)
     throw invalidArgument('context-archive', 'cannot import context: the archive is too large')
-  const files = new Map<string, Buffer[]>()
-  const parser = new Parser({
-    filter: (_path, { size }) => size <= MAX_ARCHIVE_BYTES,
-    onReadEntry(entry) {
-      const chunks: Buffer[] = []
-      if (entry.type === 'File') files.set(entry.path, chunks)
-      entry.on('data', (chunk) => chunks.push(chunk))
-    },
-  })
-  // A missing meta.json is reported below.
-  parser.on('error', () => undefined).end(archive)
-  const keys = [...files].flatMap(([path, chunks]) => {
-    const name = /^tls\/docker\/(\w[\w.-]*)$/.exec(path)?.[1]
-    return name === undefined ? [] : [[name, Buffer.concat(chunks)] as const]
-  })
   try {
-    const meta = JSON.parse(Buffer.concat(files.get('meta.json') ?? []).toString()) as ContextMeta
+    const files = readFiles(archive)
+    const keys = [...files].flatMap(([path, content]) => {
+      const name = /^tls\/docker\/(\w[\w.-]*)$/.exec(path)?.[1]
+      return name === undefined ? [] : [[name, content] as const]
+    })
+    const meta = JSON.parse(files.get('meta.json')?.toString() ?? '') as ContextMeta
     return { meta, tls: Object.fromEntries(keys) }
   } catch (error) {
     throw invalidArgument('context-archive', 'invalid context: no metadata found', { cause: error })
   }
+}
+
+function readFiles(archive: Buffer): ReadonlyMap<string, Buffer> {
+  const files = new Map<string, Buffer>()
+  for (const entry of entriesSync(archive)) {
+    if (entry.type === 'File' && entry.size <= MAX_ARCHIVE_BYTES) files.set(entry.path, Buffer.from(entry.bytes()))
+  }
+  return files
 }

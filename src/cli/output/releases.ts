@@ -15,7 +15,7 @@ import type {
 } from '../../shared/api-types/releases.ts'
 import { formatLocalTime } from './history.ts'
 import type { Fields } from './listing.ts'
-import { NO_PAINT, type Paint } from './style.ts'
+import { NO_PAINT } from './style.ts'
 import { toPlainText } from '../../shared/base/safe-text.ts'
 import { formatRiskLines } from '../../shared/risks/group.ts'
 
@@ -29,7 +29,7 @@ export function formatQuestions(questions: readonly ReleaseQuestion[]): string {
 const SIGNS = { create: '+', update: '~', remove: '-', run: '>' }
 const COLOURS = { create: 'green', update: 'yellow', remove: 'red', run: 'cyan' } as const
 
-export function formatChanges(changes: readonly ReleaseChange[], paint: Paint = NO_PAINT): string {
+export function formatChanges(changes: readonly ReleaseChange[], paint = NO_PAINT): string {
   const blocks = changes.map(({ Action, Kind, Name, Effect, Fields = [] }) => {
     const subject = `${Kind} ${Name}${Effect === undefined ? '' : ` (${Effect})`}`
     return `${paint(COLOURS[Action], SIGNS[Action])} ${toLines([subject, ...Fields.map(formatField)])}`

@@ -120,7 +120,7 @@ function responseTo(call: ClientRequest, body: RemoteRequest['body']): Promise<R
   })
   if (body === undefined || typeof body === 'string') call.end(body)
   // The other node may refuse before the whole archive is sent. Its response then matters more than the broken pipe.
-  else pipeline(body, call).catch((error: unknown) => reject(error as Error))
+  else pipeline(body, call).catch((error: unknown) => reject(error))
   return promise
 }
 

@@ -44,10 +44,10 @@ const STARTED_MS = 60_000
 
 /**
  * For transfers of files, which create many short-lived buffers. V8 frees them in a cheap collection of young objects
- * when they reach twice the capacity set here. Until then they count as growth of the heap, so a full collection waits
- * until the heap is four times as large. Sending 100 MB took 0.1 s of CPU time, and 0.45 s with SMALL.
+ * when they reach about 64 MB. Until then they count as growth of the heap, so a full collection waits until the heap
+ * is four times as large. Reading 1 GB from a pipe took 1.5 s of CPU time, and 3.9 s with SMALL.
  */
-const TRANSFER = '--no-optimize-for-size --heap-growing-percent=300 --scavenger-max-new-space-capacity-mb=4'
+export const TRANSFER = '--no-optimize-for-size --heap-growing-percent=300'
 
 /** Saves memory in a process that has little to do after its start, except while it transfers files. */
 export function keepSmallOnceStarted(clock: Clock): void {

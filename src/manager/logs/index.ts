@@ -7,7 +7,6 @@
  *
  * The caller must mount `logRelayService(broker)` on the control server and handle `Control.Logs` with `broker.logs`.
  */
-import type { ClientDuplexStream } from '@grpc/grpc-js'
 import type { LogsReply, LogsRequest } from '../../../proto/gen/control.ts'
 import {
   LogRelayClient,
@@ -103,7 +102,7 @@ function remote(
 ): Channel<LogBatch, LogSubscription> {
   const credentials = managerChannelCredentials(components.credentials.current(), { clusterId })
   const client = new LogRelayClient(address, credentials, managerChannelOptions())
-  const call: ClientDuplexStream<LogSubscription, LogBatch> = client.subscribe()
+  const call = client.subscribe()
   // A cancelled call emits no `close`, but every call ends with a status.
   call.on('status', () => client.close())
   return clientChannel<LogBatch, LogSubscription>(call, (error) =>

@@ -159,7 +159,7 @@ export class SchedulerCore {
   }
 
   /** Applies a task's state from the store. Call it again when the binding of a pending task changes. */
-  setTask(task: Task, nowMs: number, binding: Binding = UNBOUND): void {
+  setTask(task: Task, nowMs: number, binding = UNBOUND): void {
     const state = task.status?.state ?? TaskState.NEW
     const shouldRun = task.desiredState <= TaskState.COMPLETE
     if (state > TaskState.RUNNING) this.#end(task, nowMs)

@@ -37,7 +37,7 @@ export function toReplica(slot: readonly Task[]): ReplicaState | undefined {
 export function listReplicas(
   view: ReadView,
   service: Service,
-  tasks: Iterable<Task> = view.tasks({ serviceId: service.id }),
+  tasks = view.tasks({ serviceId: service.id }),
 ): readonly ReplicaState[] {
   if (service.jobStatus !== undefined) return []
   const isGlobal = effectiveMode(service)?.$case === 'global'

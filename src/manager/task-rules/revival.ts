@@ -88,7 +88,7 @@ function hasRoom(view: ReadView, task: Task, node: Node): boolean {
 }
 
 /** As in Docker, a start by a user begins a new count of restarts. */
-function toRevivedStatus(ended: TaskStatus = TaskStatus.create()): TaskStatus {
+function toRevivedStatus(ended = TaskStatus.create()): TaskStatus {
   const process = {
     ...(ended.process ?? ProcessStatus.create()),
     phase: ProcessPhase.REVIVED,

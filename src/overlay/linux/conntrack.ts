@@ -8,15 +8,7 @@
 import assert from 'node:assert/strict'
 import { EssaimError } from '../../shared/base/errors.ts'
 import type { UdpPort } from '../model/steps.ts'
-import {
-  findAttribute,
-  MessageWriter,
-  NLM_F_ACK,
-  NLM_F_DUMP,
-  parseAttributes,
-  type Attributes,
-  type NetlinkSocket,
-} from './netlink.ts'
+import { findAttribute, MessageWriter, NLM_F_ACK, NLM_F_DUMP, parseAttributes, type NetlinkSocket } from './netlink.ts'
 import { addressBytes, addressText, familyOf, NO_BYTES } from './addresses.ts'
 import { AF_INET, AF_INET6 } from './libc.ts'
 
@@ -97,7 +89,7 @@ const header = (message: number, flags: number, family: number): MessageWriter =
   new MessageWriter(type(message), flags).u8(family).u8(0).u16(0)
 
 function parseTuple(data: Buffer | undefined): Tuple {
-  const tuple: Attributes = parseAttributes(data ?? Buffer.alloc(0))
+  const tuple = parseAttributes(data ?? Buffer.alloc(0))
   const ip = parseAttributes(tuple.get(CTA_TUPLE_IP) ?? Buffer.alloc(0))
   const proto = parseAttributes(tuple.get(CTA_TUPLE_PROTO) ?? Buffer.alloc(0))
   return {

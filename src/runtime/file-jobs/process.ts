@@ -33,6 +33,7 @@ if (process.connected) {
     ALIVE_MS,
     () => void Promise.all([access('/'), awaitHelpers()]).then(() => send({ kind: 'alive' })),
   )
+  // eslint-disable-next-line @typescript-eslint/no-unsafe-class-instance-assignment -- `process` is an EventEmitter
   const [job] = (await once(process, 'message')) as [FileJobMessage]
   await work(job).catch((error: unknown) => send(toReport(error)))
   process.exit(0)

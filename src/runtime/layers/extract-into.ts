@@ -222,7 +222,7 @@ class EntryWriter {
     }
     const kind = { 2: S_IFLNK, 3: S_IFCHR, 4: S_IFBLK, 6: S_IFIFO }[typeFlag]
     if (kind === undefined) throw badArchive(header.path, `its type ${JSON.stringify(typeFlag)} is unknown`)
-    const makeNode: NodeMaker = this.#options.makeNode ?? makeNodeIn
+    const makeNode = this.#options.makeNode ?? makeNodeIn
     if (kind === S_IFLNK) symlinkSync(Buffer.from(header.linkPath, 'latin1'), target)
     else await makeNode(directory, name, kind, device)
     const made = openSync(target, OPEN_PATH | O_NOFOLLOW)

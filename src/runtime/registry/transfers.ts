@@ -312,11 +312,7 @@ async function inspectDistribution(
   reference: ImageReference,
   context: TransferContext,
 ): Promise<DistributionInspect> {
-  const target: FetchedManifest = await client.manifest(
-    reference.path,
-    reference.digest ?? reference.tag ?? DEFAULT_TAG,
-    context.signal,
-  )
+  const target = await client.manifest(reference.path, reference.digest ?? reference.tag ?? DEFAULT_TAG, context.signal)
   const document: unknown = JSON.parse(target.content.toString('utf8'))
   const kind = manifestKind(document, target.mediaType)
   const Descriptor: OciDescriptor = { mediaType: target.mediaType, digest: target.digest, size: target.content.length }

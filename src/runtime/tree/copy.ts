@@ -143,7 +143,7 @@ class TreeCopy {
       await this.#copyFile(source, facts, target, path)
       return
     }
-    const makeNode: NodeMaker = this.#options.makeNode ?? makeNodeIn
+    const makeNode = this.#options.makeNode ?? makeNodeIn
     if (facts.isSymbolicLink()) symlinkSync(readLink(source), target)
     else await makeNode(to, name, facts.mode & S_IFMT, facts.rdev)
     const copy = openSync(target, OPEN_PATH | O_NOFOLLOW)

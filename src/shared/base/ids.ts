@@ -45,12 +45,12 @@ export function toBase36(bytes: Uint8Array, width: number): string {
 }
 
 /** Returns a new id for an object of the cluster store: 25 base-36 digits. */
-export function newClusterObjectId(random: Random = systemRandom): string {
+export function newClusterObjectId(random = systemRandom): string {
   return toBase36(random.bytes(16), CLUSTER_ID_LENGTH)
 }
 
 /** Returns a new id for a container, an exec, a local network or a volume: 64 hexadecimal digits, as in Docker. */
-export function newLocalId(random: Random = systemRandom): string {
+export function newLocalId(random = systemRandom): string {
   return Buffer.from(random.bytes(32)).toString('hex')
 }
 

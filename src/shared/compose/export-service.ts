@@ -188,7 +188,7 @@ function toNetworks(
 ): WrittenService['networks'] {
   // Without any network, the service would get the stack's default one.
   const joined = attachments.length === 0 ? [{ Target: 'none' }] : attachments
-  const entries = joined.map(({ Target = '', Aliases, DriverOpts }: NetworkAttachmentConfig) => {
+  const entries = joined.map(({ Target = '', Aliases, DriverOpts }) => {
     const aliases = Aliases?.filter((alias) => alias !== name)
     const settings = compact<WrittenAttachment>({ aliases, driver_opts: DriverOpts })
     return [declare.network(Target), settings ?? null] as const

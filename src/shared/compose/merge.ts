@@ -146,7 +146,7 @@ export function parsePairs(value: unknown): Readonly<Record<string, string | nul
   return Object.fromEntries(
     Object.entries((value ?? {}) as Tree).map(([key, each]) => [
       key,
-      each === null || each === undefined ? null : String(each as string | number | boolean),
+      each === null || each === undefined ? null : String(each),
     ]),
   )
 }

@@ -41,7 +41,7 @@ export function encodeFrame(frame: Frame, maxBytes: number): Buffer {
 export async function readFrame(socket: Socket, maxBytes: number): Promise<Frame> {
   const length = (await readBytes(socket, 4)).readUInt32BE()
   if (length > maxBytes) throw tooLarge(maxBytes)
-  const frame: unknown = length === 0 ? null : parseLimitedJson(await readBytes(socket, length))
+  const frame = length === 0 ? null : parseLimitedJson(await readBytes(socket, length))
   if (typeof frame !== 'object' || frame === null) throw new Error('the message is not a JSON object')
   return frame
 }

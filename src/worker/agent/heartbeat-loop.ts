@@ -83,7 +83,7 @@ export class HeartbeatLoop {
     clock: Clock,
     programmedSequence: () => number,
     report: (report: HeartbeatReport) => void,
-    connect: ConnectDispatcher = connectDispatcher,
+    connect = connectDispatcher,
   ) {
     this.#clock = clock
     this.#connect = connect

@@ -17,7 +17,7 @@ export function row(
   value: number,
   unit: string,
   peer: number | null = null,
-  ratio: number | null = peer === null ? null : peer / value,
+  ratio = peer === null ? null : peer / value,
 ): Row {
   return {
     name,

@@ -1,5 +1,5 @@
 /** Generates Go templates that need no data. Some have mistakes, such as a comparison of a number with a string. */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 
 const pick = (...texts: readonly string[]): fc.Arbitrary<string> => fc.constantFrom(...texts)
 const all = (...parts: readonly (fc.Arbitrary<string> | string)[]): fc.Arbitrary<string> =>

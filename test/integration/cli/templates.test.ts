@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { hasCode } from '../../../src/shared/base/errors.ts'
 import { compileTemplate } from '../../../src/cli/output/template.ts'
 import { ManagerApi } from '../../kit/manager-api.ts'
@@ -22,16 +22,23 @@ function execute(source: string): string | undefined {
   }
 }
 
-test('a generated template gives the same text as in Go, or fails as it does there', { skip: dockerIsMissing }, () => {
-  let printed = 0
-  const property = fc.property(TEMPLATE, (source) => {
-    const { status, stdout } = spawnSync(DOCKER, ['context', 'inspect', '--format', source], { env, encoding: 'utf8' })
-    assert.equal(execute(source), status === 0 ? stdout : undefined)
-    if (status === 0) printed += 1
-  })
-  fc.assert(property, { seed: SEED, numRuns: RUNS, endOnFailure: true })
-  assert.ok(printed > RUNS / 2 && printed < RUNS)
-})
+test(
+  'a generated template gives the same text as in Go, or fails as it does there',
+  { skip: dockerIsMissing },
+  async () => {
+    let printed = 0
+    const property = fc.property(TEMPLATE, (source) => {
+      const { status, stdout } = spawnSync(DOCKER, ['context', 'inspect', '--format', source], {
+        env,
+        encoding: 'utf8',
+      })
+      assert.equal(execute(source), status === 0 ? stdout : undefined)
+      if (status === 0) printed += 1
+    })
+    await fc.assert(property, { seed: SEED, numRuns: RUNS, endOnFailure: true })
+    assert.ok(printed > RUNS / 2 && printed < RUNS)
+  },
+)
 
 test('a wrong template is refused immediately, without showing its text', { skip: dockerIsMissing }, async () => {
   await using api = await ManagerApi.start()

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { after, before, test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { Machine } from '../../kit/daemon-under-test.ts'
 import { rawTar, type RawMember } from '../../kit/raw-tar.ts'
 
@@ -53,7 +53,7 @@ async function result(instruction: string, source: readonly RawMember[], query: 
 test('a COPY or ADD gives the same files with the build cache as with --no-cache', async () => {
   const sources = fc.shuffledSubarray([...SOURCES], { minLength: 5, maxLength: 5 })
   await fc.assert(
-    fc.asyncProperty(instructions, sources, async (instruction, chosen) => {
+    fc.property(instructions, sources, async (instruction, chosen) => {
       for (const source of chosen)
         assert.equal(await result(instruction, source, ''), await result(instruction, source, 'nocache=1'))
     }),

@@ -1,5 +1,5 @@
 /** Generates labels that are often valid, and full of what means something to HAProxy, Lua or PCRE. */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 
 const pieces = (units: string, maxLength = 5) =>
   fc.string({ unit: fc.constantFrom(...units.split('  ')), minLength: 1, maxLength })

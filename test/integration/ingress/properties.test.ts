@@ -8,7 +8,7 @@ import { createServer } from 'node:http'
 import { connect, type ClientHttp2Session } from 'node:http2'
 import { text } from 'node:stream/consumers'
 import { after, test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { routed, sendRaw, TestProxy, visit, type TestService } from '../../kit/http-proxy.ts'
 import { startApplication } from './application.ts'
 import { hostileLabels } from './hostile-labels.ts'
@@ -128,7 +128,7 @@ test('no generated request reaches a protected path of nginx, PHP or Node.js wit
   let session = open()
   t.after(() => session.destroy())
   const outcomes = new Set<string>()
-  const property = fc.asyncProperty(REQUEST, fc.constantFrom(...sites), async (request, { name, setup }) => {
+  const property = fc.property(REQUEST, fc.constantFrom(...sites), async (request, { name, setup }) => {
     const [start = '', host = ''] = [request.start, request.host].map((each) => each.replaceAll('H', `${name}.test`))
     const target = start + request.path + request.query
     if (session.closed || session.destroyed) session = open()
@@ -182,7 +182,7 @@ test('no generated labels of one service change the responses of another, or hol
   let working = 0
   let broken = 0
   const names = fc.constantFrom('sso', 'a_sso', 'a_web', 'shop_x_sso', 'z_shared')
-  const property = fc.asyncProperty(names, hostileLabels('other.test'), async (name, labels) => {
+  const property = fc.property(names, hostileLabels('other.test'), async (name, labels) => {
     const address = `127.0.1.${(round += 1) % 200}`
     const other = routed(name, labels, { stack: name.replace(/_?[a-z]+$/, ''), addresses: ['127.0.0.9'] })
     await node.serve([other, ...shop(address)])

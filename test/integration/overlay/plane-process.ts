@@ -39,7 +39,7 @@ const clock: Clock = {
 }
 const logger = createLogger({ level: 'warn' })
 const faults = new Faults({ clock, logger })
-const plane: NetworkPlane = createNetworkPlane({
+const plane = createNetworkPlane({
   execRoot: `${directory}/exec`,
   stateDir: `${directory}/state`,
   clock,

@@ -9,7 +9,7 @@ import { mkdirSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { totalmem } from 'node:os'
 import { join } from 'node:path'
 import { test, type TestContext } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { systemClock } from '../../../src/shared/base/clock.ts'
 import { createLogger } from '../../../src/shared/base/logger.ts'
 import { diskSpace } from '../../../src/shared/base/disk-reserve.ts'
@@ -26,7 +26,9 @@ import { COUNT_DISKS } from '../../kit/disk-counters.ts'
 const MIB = 2 ** 20
 const SEED = Number(process.env['ESSAIM_TEST_SEED'] ?? 1)
 /** In MiB. */
-const [SMALL = 0, LARGE = 0] = fc.sample(fc.nat(7), { seed: SEED, numRuns: 2 }).map((more, at) => 8 + 16 * at + more)
+const [SMALL = 0, LARGE = 0] = (await fc.sample(fc.nat(7), { seed: SEED, numRuns: 2 })).map(
+  (more, at) => 8 + 16 * at + more,
+)
 const CONTROLLERS = ['memory', 'pids', 'cpuacct', 'blkio']
 adoptLeftControllers(createLogger({ level: 'warn' }))
 const cgroups = Cgroups.read()

@@ -9,7 +9,7 @@ import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { after, test } from 'node:test'
 import { promisify } from 'node:util'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import {
   CopyBudget,
   copyKeptData,
@@ -101,7 +101,7 @@ test('every point and every plain copy has the files of its time, whatever is ch
   const restored = createDirectory()
   const kept: { point: KeptData; files: string }[] = []
   const steps = fc.tuple(script, script, fc.nat(3), fc.array(fc.nat(200), { maxLength: 4 }))
-  for (const [before, meanwhile, victim, abortsAfterMs] of fc.sample(steps, choice)) {
+  for (const [before, meanwhile, victim, abortsAfterMs] of await fc.sample(steps, choice)) {
     await Promise.all([sh(source, before), plain.pass({ live: true, signal })])
     const point = await takePoint(source, kept.at(-1)?.point, { meanwhile, abortsAfterMs })
     const files = await sh(source, DESCRIBE)

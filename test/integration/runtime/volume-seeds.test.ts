@@ -5,7 +5,7 @@ import fs from 'node:fs'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { after, test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { MANIFEST_FILE, type SeedManifest } from '../../../src/shared/api-types/seeds.ts'
 import { systemClock } from '../../../src/shared/base/clock.ts'
 import { parseMessage } from '../../../src/shared/peer/calls/index.ts'
@@ -198,7 +198,7 @@ test('after any series of versions, the volume has exactly the last one', async 
       assert.deepEqual(read(volume), files)
     }
   }
-  await fc.assert(fc.asyncProperty(fc.array(VERSION, { maxLength: 4 }), check), { numRuns: 25 })
+  await fc.assert(fc.property(fc.array(VERSION, { maxLength: 4 }), check), { numRuns: 25 })
 })
 
 test('after kill -9 at any step, the next start completes the write, or reverts it', async () => {

@@ -1,13 +1,13 @@
 /** Describes an image by what its containers get: its config, and each file with its owner and mode. */
 import { hash } from 'node:crypto'
 import { posix } from 'node:path'
-import { Parser, ReadEntry, type Header } from 'tar'
+import { entriesSync, type ReadEntrySync } from 'tar'
 import type { Daemon } from '../daemon-under-test.ts'
 
 /** Keys are the paths of files, and the fields of the config. */
 export type ImageFacts = Readonly<Record<string, string>>
 
-type Archive = ReadonlyMap<string, { readonly entry: ReadEntry; readonly chunks: readonly Buffer[] }>
+type Archive = ReadonlyMap<string, { readonly entry: ReadEntrySync; readonly content: Buffer }>
 
 /** Only Windows reads this field. */
 const IGNORED_FIELD = 'ArgsEscaped'
@@ -16,27 +16,13 @@ const MAX_SHOWN_BYTES = 2_000
 
 const toPath = (name: string): string => posix.resolve('/', name)
 
-function readArchive(data: Buffer): Promise<Archive> {
-  const entries = new Map<string, { entry: ReadEntry; chunks: Buffer[] }>()
-  const onReadEntry = (entry: ReadEntry): void => {
-    const chunks: Buffer[] = []
-    entries.set(toPath(entry.path), { entry, chunks })
-    entry.on('data', (chunk) => chunks.push(chunk))
-  }
-  // The whiteouts of a layer share an inode. dockerd writes them as files with a link's target, which the parser skips.
-  const keepWhiteout = (_code: string, _message: string, { header }: { readonly header?: Header }): void => {
-    if (header?.path?.includes('.wh.')) onReadEntry(new ReadEntry(header))
-  }
-  return new Promise((resolve, reject) => {
-    const parser = new Parser({ onReadEntry })
-    parser.on('warn', keepWhiteout)
-    parser.on('end', () => resolve(entries))
-    parser.on('error', reject)
-    parser.end(data)
-  })
+function readArchive(data: Buffer): Archive {
+  const entries = new Map<string, { entry: ReadEntrySync; content: Buffer }>()
+  for (const entry of entriesSync(data)) entries.set(toPath(entry.path), { entry, content: Buffer.from(entry.bytes()) })
+  return entries
 }
 
-const contentOf = (archive: Archive, name: string): Buffer => Buffer.concat(archive.get(toPath(name))!.chunks)
+const contentOf = (archive: Archive, name: string): Buffer => archive.get(toPath(name))!.content
 
 function describeEntry(layer: Archive, path: string): string {
   const { type, mode = 0, uid = 0, gid = 0, linkpath = '' } = layer.get(path)!.entry
@@ -74,10 +60,10 @@ interface Inspected {
 }
 
 async function readFiles(engine: Daemon, id: string): Promise<Map<string, string>> {
-  const archive = await readArchive((await engine.call('GET', `/images/${id}/get`)).body)
+  const archive = readArchive((await engine.call('GET', `/images/${id}/get`)).body)
   const [{ Layers }] = JSON.parse(contentOf(archive, 'manifest.json').toString()) as [{ Layers: string[] }]
   const files = new Map<string, string>()
-  for (const layer of Layers) applyLayer(files, await readArchive(contentOf(archive, layer)))
+  for (const layer of Layers) applyLayer(files, readArchive(contentOf(archive, layer)))
   return files
 }
 

@@ -4,7 +4,7 @@ import { once } from 'node:events'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { test, type TestContext } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import * as z from 'zod/mini'
 import { ownRoute, readParameters } from '../../../src/api/own-route.ts'
 import { Query, type ApiRoute } from '../../../src/api/route.ts'
@@ -78,9 +78,9 @@ function resembling(schema: z.core.$ZodType): fc.Arbitrary<unknown> {
   return fc.array(fc.oneof(...fields), { maxLength: 3 }).map((entries) => Object.fromEntries(entries))
 }
 
-test('every body is accepted, or refused with a reason that quotes no value', () => {
+test('every body is accepted, or refused with a reason that quotes no value', async () => {
   for (const body of Object.values<RouteDeclaration>(OWN_ROUTES).flatMap((route) => route.body ?? []))
-    fc.assert(
+    await fc.assert(
       fc.property(resembling(body), (json) => {
         try {
           parseBody(body, json)
@@ -100,9 +100,9 @@ test('parameters get their declared types, and a refusal names the parameter', (
   assert.throws(() => read('stream=stdin'), { code: 'bad-parameter', message: /"stream": it must be stdout or stderr/ })
 })
 
-test('any name reaches the route that a client calls, unchanged', () => {
+test('any name reaches the route that a client calls, unchanged', async () => {
   const router = createRouter(unservedRoutes([]))
-  fc.assert(
+  await fc.assert(
     fc.property(fc.string({ minLength: 1 }), (name) => {
       const { method, path } = fillRoute('GET /stacks/{name}', { name })
       assert.partialDeepStrictEqual(router.find(method, path), { route: { path: '/stacks/{name}' }, params: { name } })

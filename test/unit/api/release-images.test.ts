@@ -1,7 +1,7 @@
 /** Which version of its tag each service gets. essaimd's part runs against a simulated cluster and registry. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { MountType, Mount, BuildSpec, type ServiceSpec } from '../../../proto/gen/objects.ts'
 import { withContainer } from '../../../src/manager/stacks/releases/model/specs.ts'
 import { imagesIn } from '../../../src/shared/service-spec/lookups.ts'
@@ -184,7 +184,7 @@ test("every service gets the version that Compose would find in its machine's im
   const file: Sketches = { web: app, app, worker: { image: 'worker:latest' }, tool }
   const names = fc.subarray(Object.keys(file), { minLength: 1 })
   const step = fc.tuple(fc.constantFrom('pull', 'up', 'up --pull', 'remove'), names)
-  const property = fc.asyncProperty(fc.array(step, { minLength: 8, maxLength: 10 }), async (steps) => {
+  const property = fc.property(fc.array(step, { minLength: 8, maxLength: 10 }), async (steps) => {
     const shop = await TagScene.start()
     const local = new Map<string, number>()
     for (const [command, selected] of steps) {

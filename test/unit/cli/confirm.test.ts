@@ -1,6 +1,7 @@
 /** Questions on a terminal. */
 import assert from 'node:assert/strict'
 import { PassThrough } from 'node:stream'
+import { text } from 'node:stream/consumers'
 import { test } from 'node:test'
 import { stripVTControlCharacters } from 'node:util'
 import type { Cli } from '../../../src/cli/command.ts'
@@ -21,7 +22,7 @@ async function readScreen(question: string, isHidden: boolean): Promise<string> 
   const answer = ask(cli, question, isHidden)
   stdin.write('ann\r')
   assert.equal(await answer, 'ann')
-  const remaining = String(stdout.read()).split(ERASE_LINE).at(-1) ?? ''
+  const remaining = (await text(stdout.end())).split(ERASE_LINE).at(-1) ?? ''
   return stripVTControlCharacters(remaining).trim()
 }
 

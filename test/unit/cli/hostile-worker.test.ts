@@ -13,7 +13,7 @@ import { PassThrough } from 'node:stream'
 import { buffer } from 'node:stream/consumers'
 import { after, test } from 'node:test'
 import { gzipSync } from 'node:zlib'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { createEngineClient } from '../../../src/cli/client.ts'
 import type { Cli } from '../../../src/cli/command.ts'
 import { cp as composeCp } from '../../../src/cli/compose/cp.ts'
@@ -195,7 +195,7 @@ for (const [line, target, run] of COMMANDS)
     await run()
     assert.ok(fs.existsSync(target))
 
-    const property = fc.asyncProperty(fc.array(replies, { minLength: 1, maxLength: 3 }), async (lies) => {
+    const property = fc.property(fc.array(replies, { minLength: 1, maxLength: 3 }), async (lies) => {
       resetHome()
       const before = describeOutside(target)
       for (reply of lies) await Promise.allSettled([run()])
@@ -208,7 +208,7 @@ for (const [line, target, run] of COMMANDS)
 test('compose cp sends only the file that the user has named, whatever a worker replies', async () => {
   resetHome()
   fs.writeFileSync(DUMP, 'from the user')
-  const property = fc.asyncProperty(replies, async (lie) => {
+  const property = fc.property(replies, async (lie) => {
     reply = lie
     await Promise.allSettled([composeCp.run(cli, [DUMP, 'db:/dump'], SHOP)])
     assert.ok(!uploaded.includes(SECRET))

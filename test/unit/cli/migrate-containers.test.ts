@@ -1,7 +1,7 @@
 /** What a move makes of the settings of Compose containers. test/long/migrate-settings.test.ts has real ones. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { checkContainerFields } from '../../../src/cli/migrate/docker/container-fields.ts'
 import { checkServiceLinks, listServiceLinks } from '../../../src/cli/migrate/docker/links.ts'
 import { checkPortAddresses, toPublishedPorts } from '../../../src/cli/migrate/docker/ports.ts'
@@ -61,10 +61,10 @@ test('a link is refused if its alias would also lead to another service', () => 
   ])
 })
 
-test('each service starts once and after its dependencies, and stops before them', () => {
+test('each service starts once and after its dependencies, and stops before them', async () => {
   const names = ['a', 'b', 'c', 'd', 'e']
   const edges = fc.array(fc.shuffledSubarray(names, { minLength: 2, maxLength: 2 }), { maxLength: 6 })
-  fc.assert(
+  await fc.assert(
     fc.property(edges, fc.boolean(), fc.subarray(names), (pairs, mayHaveCycles, withData) => {
       const needs = mayHaveCycles ? pairs : pairs.map((pair) => pair.toSorted())
       const originals = names.map((name) => {

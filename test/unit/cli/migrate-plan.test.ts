@@ -1,7 +1,7 @@
 /** What `essaim migrate` plans for swarms whose nodes have volumes of the same names. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import type { ContainerSummary, Mount } from '../../../src/shared/api-types/containers.ts'
 import type { ServiceSpec } from '../../../src/shared/api-types/swarm.ts'
 import type { SwarmVolume, Volume } from '../../../src/shared/api-types/volumes.ts'
@@ -85,11 +85,11 @@ function plan(
   })
 }
 
-test("a plan is refused, or each task's data has a place of its own and overwrites nothing", () => {
+test("a plan is refused, or each task's data has a place of its own and overwrites nothing", async () => {
   const sketch = fc.tuple(fc.array(fc.constantFrom(...OLD), { minLength: 1, maxLength: 3 }), fc.subarray(['a', 'b']))
   const present = fc.subarray(['a@new1', 'a@new2', 'b@new1'], { maxLength: 1 })
   let accepted = 0
-  fc.assert(
+  await fc.assert(
     fc.property(
       fc.array(sketch, { minLength: 1, maxLength: 3 }),
       fc.integer({ min: 1, max: 3 }),
@@ -307,7 +307,7 @@ function listSiteProblems({
   return plan(services, { routing, confirmed }).problems.join('\n')
 }
 
-test('sites move without a question only if a stranger has reached them on port 80 before', () => {
+test('sites move without a question only if a stranger has reached them on port 80 before', async () => {
   const host = fc.constantFrom('', '127.0.0.1', '10.8.0.1')
   const port = fc.constantFrom(80, 8080)
   const ports = fc.array(fc.record({ HostIP: host, PublishedPort: port, TargetPort: port }), { maxLength: 2 })
@@ -318,7 +318,7 @@ test('sites move without a question only if a stranger has reached them on port 
     name: fc.constantFrom('web', 'vpn'),
     network: fc.constantFrom('back', 'host'),
   })
-  fc.assert(
+  await fc.assert(
     fc.property(sketches, (sketch) => {
       const site = { ...sketch, values: { [`entrypoints.${sketch.name}.address`]: `${sketch.host}:${sketch.port}` } }
       const publicPorts = sketch.ports.filter(({ HostIP, PublishedPort }) => HostIP === '' && PublishedPort === 80)

@@ -14,9 +14,9 @@ test('--rebalance can be set and unset, and is kept when omitted', async () => {
   const spec = { Name: 'web', TaskTemplate: { ContainerSpec: { Image: 'web' } }, Mode: { Replicated: { Replicas: 1 } } }
   const on = await changedSpec(spec, { rebalance: true }, AROUND)
   assert.equal(on['Rebalance'], true)
-  assert.equal((await changedSpec(on as never, { image: 'web:2' }, AROUND as never))['Rebalance'], true)
-  assert.equal((await changedSpec(on as never, { rebalance: false }, AROUND as never))['Rebalance'], false)
-  assert.equal('Rebalance' in (await changedSpec(spec as never, {}, AROUND as never)), false)
+  assert.equal((await changedSpec(on as never, { image: 'web:2' }, AROUND))['Rebalance'], true)
+  assert.equal((await changedSpec(on as never, { rebalance: false }, AROUND))['Rebalance'], false)
+  assert.equal('Rebalance' in (await changedSpec(spec, {}, AROUND)), false)
 })
 
 test('Essaim-only options can be set, changed and unset separately', async () => {

@@ -3,7 +3,7 @@ import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test, type TestContext } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { CheckedClock } from '../../../src/daemon/checked-clock.ts'
 import { systemClock } from '../../../src/shared/base/clock.ts'
 import { correctDates, readDate } from '../../../src/shared/base/dates.ts'
@@ -22,7 +22,7 @@ function setUp(t: TestContext) {
   return { time, file, boot: () => new CheckedClock({ clock, logger: silentLogger }, file) }
 }
 
-test('no data seems older than it is, whatever the clock shows for less than a day', (t) => {
+test('no data seems older than it is, whatever the clock shows for less than a day', async (t) => {
   const { time, boot } = setUp(t)
   const step = fc.record({ errorDays: fc.constantFrom(0, 2, -2, 400, -400, -21_900), hours: fc.nat(2) })
   const holds = fc.property(fc.array(step, { maxLength: 11 }), (steps) => {
@@ -36,7 +36,7 @@ test('no data seems older than it is, whatever the clock shows for less than a d
       if (errorDays === 0) assert.equal(earliestMs, latestMs)
     }
   })
-  fc.assert(holds)
+  await fc.assert(holds)
 })
 
 test('a jump during a restart is accepted after a day of running time, also with further restarts', async (t) => {

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { tmpdir } from 'node:os'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { DiskCollection } from '../../../src/daemon/disk/collection.ts'
 import { watchShortages } from '../../../src/daemon/disk/shortages.ts'
 import { registerSpareImages } from '../../../src/daemon/disk/spare-images.ts'
@@ -85,7 +85,7 @@ for (const [purpose, deletable] of [
   ['image of a task', ['images', 'caches', 'history']],
 ] as const)
   test(`the ${purpose} succeeds if it fits without ${deletable.join(', ')}, and costs nothing else`, async () => {
-    const property = fc.asyncProperty(anyPieces, fc.nat(50), fc.nat(100), async (pieces, live, need) => {
+    const property = fc.property(anyPieces, fc.nat(50), fc.nat(100), async (pieces, live, need) => {
       const { state, collection } = createDisk(live + sizeOf(pieces), pieces)
       const work = collection.withRoom(async () => {
         if (state.percent + need > 100) throw NO_SPACE
@@ -99,23 +99,17 @@ for (const [purpose, deletable] of [
 
 test('a copy fits if it can without caches and history, and otherwise costs no data of known size', async () => {
   const purposes = fc.constantFrom('periodic point', 'best-effort point', 'restore point', 'restore or backup', 'move')
-  const property = fc.asyncProperty(
-    anyPieces,
-    fc.nat(50),
-    fc.nat(70),
-    purposes,
-    async (pieces, live, size, purpose) => {
-      const { state, collection } = createDisk(live + sizeOf(pieces), pieces)
-      const need = toNeed({ purpose, place: 'disk', bytes: size * PERCENT })
-      await collection.free(need)
-      const spare = ['images', 'caches', 'history'].flatMap((kind) => pieces.filter(([each]) => each === kind))
-      const emptied = createDisk(live + sizeOf(pieces) - sizeOf(spare), []).collection
-      const canFit = computeLack(need, emptied.measure('disk')) === undefined
-      assert.equal(computeLack(need, collection.measure('disk')) === undefined, canFit)
-      assert.deepEqual(state.deleted, spare.map(([kind]) => kind).slice(0, state.deleted.length))
-      assert.ok(canFit || state.deleted.every((kind) => kind === 'images'))
-    },
-  )
+  const property = fc.property(anyPieces, fc.nat(50), fc.nat(70), purposes, async (pieces, live, size, purpose) => {
+    const { state, collection } = createDisk(live + sizeOf(pieces), pieces)
+    const need = toNeed({ purpose, place: 'disk', bytes: size * PERCENT })
+    await collection.free(need)
+    const spare = ['images', 'caches', 'history'].flatMap((kind) => pieces.filter(([each]) => each === kind))
+    const emptied = createDisk(live + sizeOf(pieces) - sizeOf(spare), []).collection
+    const canFit = computeLack(need, emptied.measure('disk')) === undefined
+    assert.equal(computeLack(need, collection.measure('disk')) === undefined, canFit)
+    assert.deepEqual(state.deleted, spare.map(([kind]) => kind).slice(0, state.deleted.length))
+    assert.ok(canFit || state.deleted.every((kind) => kind === 'images'))
+  })
   await fc.assert(property)
 })
 

@@ -1,8 +1,9 @@
 import assert from 'node:assert/strict'
+import { execFileSync } from 'node:child_process'
 import { test } from 'node:test'
 import { Task } from '../../../proto/gen/objects.ts'
 import { systemClock } from '../../../src/shared/base/clock.ts'
-import { BOUNDED, FAST, flagFor, HeapGrowth, SMALL } from '../../../src/daemon/process/heap-growth.ts'
+import { BOUNDED, FAST, flagFor, HeapGrowth, SMALL, TRANSFER } from '../../../src/daemon/process/heap-growth.ts'
 import { createStateMachine } from '../../../src/manager/manager.ts'
 import { updateEach, createStore, type Store } from '../../../src/manager/store/index.ts'
 import { MemoryProposer } from '../../kit/memory-proposer.ts'
@@ -65,4 +66,10 @@ test('the heap setting does not oscillate at the threshold, and is limited for a
     FAST,
     FAST,
   ])
+})
+
+test('this version of Node.js knows all the flags', () => {
+  // At run time, V8 only prints an unknown flag. On the command line, Node.js refuses it.
+  for (const flags of [SMALL, FAST, BOUNDED, TRANSFER])
+    execFileSync(process.execPath, [...flags.split(' '), '--eval', '0'])
 })

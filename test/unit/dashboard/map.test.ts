@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { toCells } from '../../../dashboard/src/pages/overview/cells.ts'
 import { assignPlaces, layOutComb, planCombSize } from '../../../dashboard/src/pages/overview/comb.ts'
 import { toLabels } from '../../../dashboard/src/pages/overview/labels.ts'
@@ -13,8 +13,8 @@ test('on the map, a task keeps its cell, and a new task takes the first empty on
   assert.deepEqual(assignPlaces(['a', undefined, 'c'], ['e', 'd', 'c', 'a']), ['a', 'e', 'c', 'd'])
 })
 
-test('after any changes, each task has exactly one cell, and the comb is large enough but not mostly empty', () => {
-  fc.assert(
+test('after any changes, each task has exactly one cell, and the comb is large enough but not mostly empty', async () => {
+  await fc.assert(
     fc.property(fc.array(fc.uniqueArray(fc.nat(80).map(String), { maxLength: 60, size: 'max' })), (rounds) => {
       let places: (string | undefined)[] = []
       for (const ids of rounds) {

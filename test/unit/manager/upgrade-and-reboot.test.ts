@@ -4,7 +4,7 @@
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { MachineReport } from '../../../proto/gen/maintenance.ts'
 import { Cluster, Maintenance, Node, NodeAvailability, NodeState, TaskState } from '../../../proto/gen/objects.ts'
 import { isOpen, type Order } from '../../../src/shared/api-types/maintenance.ts'
@@ -224,7 +224,7 @@ const SIZES = fc.tuple(fc.constantFrom(1, 2, 3, 5), fc.nat(2))
 test('after any faults, an upgrade ends with one version on all nodes, and holds the feature level until then', async () => {
   const ends = new Set<string>()
   const cases = [SIZES, fc.nat(14), fc.boolean(), faultsWith('power cut', 'crash loop', 'undo', 'finish')] as const
-  const property = fc.asyncProperty(...cases, async ([managers, workers], broken, trial, faults) => {
+  const property = fc.property(...cases, async ([managers, workers], broken, trial, faults) => {
     const sim = new Simulation(managers, workers, broken)
     await sim.start({ trial })
     const { state } = await sim.run(faults, () => {
@@ -256,25 +256,19 @@ test('a trial that began on an unsupported version can be finished, but not undo
 })
 
 test('whenever the leader dies, an upgrade and its undoing restart one node at a time', async () => {
-  const property = fc.asyncProperty(
-    SIZES,
-    fc.nat(14),
-    faultsWith('undo'),
-    async ([managers, workers], broken, faults) => {
-      const sim = new Simulation(managers, workers, broken)
-      await sim.start({ trial: false })
-      await sim.run(faults, () => {
-        assert.ok(managers < 3 || sim.hasMajority, 'the majority is lost')
-        if (sim.cluster.maintenance?.state === 'running')
-          assert.ok(sim.machines.filter(({ isUp }) => !isUp).length <= 1)
-      })
-    },
-  )
+  const property = fc.property(SIZES, fc.nat(14), faultsWith('undo'), async ([managers, workers], broken, faults) => {
+    const sim = new Simulation(managers, workers, broken)
+    await sim.start({ trial: false })
+    await sim.run(faults, () => {
+      assert.ok(managers < 3 || sim.hasMajority, 'the majority is lost')
+      if (sim.cluster.maintenance?.state === 'running') assert.ok(sim.machines.filter(({ isUp }) => !isUp).length <= 1)
+    })
+  })
   await fc.assert(property, RUNS)
 })
 
 test('if a daemon keeps failing after its check, all nodes roll back without the user, also in a trial', async () => {
-  const property = fc.asyncProperty(SIZES, fc.nat(9), fc.nat(80), fc.boolean(), async (sizes, at, delay, trial) => {
+  const property = fc.property(SIZES, fc.nat(9), fc.nat(80), fc.boolean(), async (sizes, at, delay, trial) => {
     const sim = new Simulation(...sizes)
     const victim = sim.machines[at % sim.machines.length]!
     await sim.start({ trial })
@@ -308,7 +302,7 @@ test('an upgrade takes the workers, then the managers, and the leader last', asy
 })
 
 test('whenever the leader dies, each node reboots once and alone, and none stays without tasks', async () => {
-  const property = fc.asyncProperty(SIZES, faultsWith('cancel'), async ([managers, workers], faults) => {
+  const property = fc.property(SIZES, faultsWith('cancel'), async ([managers, workers], faults) => {
     const sim = new Simulation(managers, workers)
     await sim.start()
     const listRebooting = () =>

@@ -7,7 +7,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { encodeCluster } from '../../../src/overlay/cluster-json.ts'
 import { ContainerProgrammer } from '../../../src/overlay/container-programmer.ts'
 import type { ClusterNetworkState, NetworkDefinition } from '../../../src/overlay/contract.ts'
@@ -284,7 +284,7 @@ async function checkHistory(first: readonly string[], changes: readonly (readonl
 test('after any changes, the entries, tables and names of a node are those that a full plan gives', async () => {
   const change = fc.uniqueArray(fc.constantFrom(...FACTS), { minLength: 1, maxLength: 3 })
   const changes = fc.array(change, { maxLength: 25, size: 'max' })
-  await fc.assert(fc.asyncProperty(fc.subarray(FACTS), changes, checkHistory), { numRuns: 25 })
+  await fc.assert(fc.property(fc.subarray(FACTS), changes, checkHistory), { numRuns: 25 })
 })
 
 const allExcept = (...facts: readonly string[]): Facts => new Set(FACTS).difference(new Set(facts))

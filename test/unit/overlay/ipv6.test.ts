@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { isIPv6 } from 'node:net'
 import { describe, it } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { AddressBook } from '../../../src/overlay/address-book.ts'
 import type { NetworkDefinition } from '../../../src/overlay/contract.ts'
 import {
@@ -46,12 +46,12 @@ describe('IPv6 addresses', () => {
     })
   }
 
-  it('IPv6 addresses are written as Node reads them, and read as they are written', () => {
+  it('IPv6 addresses are written as Node reads them, and read as they are written', async () => {
     const groups = fc.array(fc.oneof(fc.constant(0), fc.integer({ min: 0, max: 0xffff })), {
       minLength: 8,
       maxLength: 8,
     })
-    fc.assert(
+    await fc.assert(
       fc.property(groups, (parts) => {
         const value = parts.reduce((sum, part) => (sum << 16n) | BigInt(part), 0n)
         const text = formatAddress6(value)

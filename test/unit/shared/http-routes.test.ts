@@ -1,7 +1,7 @@
 /** Labels, rules and the route table. test/integration/ingress has their effect in the real proxy. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { HttpService } from '../../../proto/gen/dispatcher.ts'
 import { matchingRules, routeTable } from '../../../src/ingress/haproxy/matching.ts'
 import { toProfile } from '../../../src/ingress/haproxy/profile.ts'
@@ -25,7 +25,7 @@ function source(name: string, labels: Labels) {
   return sourcesOfServices([HttpService.create({ id: name, name, stack, labels: full, ports: [8_080, 80] })])[0]!
 }
 
-test('the normal form of a rule is true exactly when the rule is', () => {
+test('the normal form of a rule is true exactly when the rule is', async () => {
   interface Formula {
     readonly text: string
     holds(headers: readonly string[]): boolean
@@ -43,7 +43,7 @@ test('the normal form of a rule is true exactly when the rule is', () => {
       })),
     ),
   }))
-  fc.assert(
+  await fc.assert(
     fc.property(
       formula,
       fc.subarray(['a', 'b', 'c']),
@@ -54,10 +54,10 @@ test('the normal form of a rule is true exactly when the rule is', () => {
   )
 })
 
-test('the longest prefix in the table is the matching route with the highest priority', () => {
+test('the longest prefix in the table is the matching route with the highest priority', async () => {
   const path = fc.stringMatching(/^\/[ab/]{0,3}$/).filter((text) => !text.includes('//'))
   const rule = fc.record({ path, isExact: fc.boolean(), priority: fc.integer({ min: 1, max: 99 }) })
-  fc.assert(
+  await fc.assert(
     fc.property(fc.uniqueArray(rule, { selector: ({ priority }) => priority }), path, (rules, asked) => {
       const sources = rules.map((each) =>
         source(`s${each.priority}`, {
@@ -226,7 +226,7 @@ test('a rate limit allows the bursts and the average of its labels', () => {
   assert.equal(windowOf({ average: '0' }), false)
 })
 
-test('no value of a label throws, or adds a line to the configuration', () => {
+test('no value of a label throws, or adds a line to the configuration', async () => {
   const options = ['headers.customrequestheaders.x', 'addprefix.prefix', 'stripprefix.prefixes', 'redirectregex.regex']
   const keys = [
     ...options.map((key) => `middlewares.m.${key}`),
@@ -234,7 +234,7 @@ test('no value of a label throws, or adds a line to the configuration', () => {
     'services.a.loadbalancer.healthcheck.path',
   ]
   const value = fc.string({ unit: fc.constantFrom('/', '\n', '\0', "'", '`', 'a', 'Path(`/', '`)', '\ud800', '\\') })
-  fc.assert(
+  await fc.assert(
     fc.property(fc.constantFrom(...keys), value, (key, text) => {
       const routes = linkRoutes([source('app', { ...(key.startsWith('m') && uses), [`http.${key}`]: text })])
       const table = routeTable(routes.map((route) => ({ route, backend: 'b' })))
@@ -278,7 +278,7 @@ test('without an import, a guard for HTTP also gets HTTPS where a router without
   assert.equal(schemesOfGuard({ entrypoints: 'websecure' }, 'Host(`a.test`)'), 'http')
 })
 
-test('a route from a wildcard grant never matches a host that another stack names, and keeps all others', () => {
+test('a route from a wildcard grant never matches a host that another stack names, and keeps all others', async () => {
   const HOSTS = ['a.x.test', 'b.x.test', 'c.y.test', 'd.a.x.test']
   const rule = fc.subarray([...HOSTS, '*.x.test', '*.y.test', '*.a.x.test'], { minLength: 1, maxLength: 3 })
   const service = (stack: string, hosts: readonly string[], more: Partial<HttpService> = {}): HttpService => {
@@ -287,7 +287,7 @@ test('a route from a wildcard grant never matches a host that another stack name
   }
   const names = (hosts: readonly string[], host: string): boolean =>
     hosts.includes(host) || hosts.includes(host.replace(/^\w+/, '*'))
-  fc.assert(
+  await fc.assert(
     fc.property(rule, rule, fc.subarray(HOSTS), (own, others, granted) => {
       const shop = service('shop', own, { grants: { hosts: granted, stacks: ['shop'] } })
       const { router } = linkRoutes(sourcesOfServices([shop, service('bank', others)])).find(

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { describe, it } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import {
   AddressSpace,
   firstFreeSubnet,
@@ -41,19 +41,19 @@ describe('CIDR', () => {
   it('the CIDR parser drops host bits', () => assert.equal(formatCidr(cidr('10.1.2.3/16')), '10.1.0.0/16'))
   it('the CIDR parser knows the whole range', () => assert.equal(lastAddress(cidr('0.0.0.0/0')), 2 ** 32 - 1))
 
-  it('the CIDR parser round-trips every address', () => {
-    fc.assert(
+  it('the CIDR parser round-trips every address', async () => {
+    await fc.assert(
       fc.property(fc.integer({ min: 0, max: 2 ** 32 - 1 }), (address) => {
         assert.equal(parseAddress(formatAddress(address)), address)
       }),
     )
   })
 
-  it('the CIDR parser finds the same overlaps as a comparison of ranges', () => {
+  it('the CIDR parser finds the same overlaps as a comparison of ranges', async () => {
     const prefix = fc
       .tuple(fc.integer({ min: 0, max: 2 ** 32 - 1 }), fc.integer({ min: 0, max: 32 }))
       .map(([address, length]) => toPrefix(address, length))
-    fc.assert(
+    await fc.assert(
       fc.property(prefix, prefix, (left, right) => {
         assert.equal(overlaps(left, right), left.base <= lastAddress(right) && right.base <= lastAddress(left))
       }),
@@ -93,10 +93,10 @@ describe('subnets from pools', () => {
     assert.ok(looks < 50 * taken.length, `${looks} looks`)
   })
 
-  it('the choice of a subnet agrees with trying every subnet in turn', () => {
+  it('the choice of a subnet agrees with trying every subnet in turn', async () => {
     const pool = { base: cidr('10.0.0.0/16'), size: 24 }
     const taken = fc.array(fc.tuple(fc.integer({ min: 0, max: 65_535 }), fc.integer({ min: 14, max: 32 })))
-    fc.assert(
+    await fc.assert(
       fc.property(taken, (pairs) => {
         const avoid = pairs.map(([offset, length]) => toPrefix(pool.base.base + offset, length))
         const free = firstFreeSubnet([pool], avoid)
@@ -152,13 +152,13 @@ describe('addresses of a subnet', () => {
     )
   })
 
-  it('the address pool of a subnet behaves as a list of free addresses does', () => {
+  it('the address pool of a subnet behaves as a list of free addresses does', async () => {
     const action = fc.oneof(
       fc.constant({ kind: 'allocate' } as const),
       fc.record({ kind: fc.constant('take' as const), host: fc.integer({ min: 0, max: 31 }) }),
       fc.record({ kind: fc.constant('release' as const), host: fc.integer({ min: 0, max: 31 }) }),
     )
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(action, { maxLength: 200 }), (actions) => {
         const subnet = cidr('10.0.0.0/27')
         const space = new AddressSpace({ subnet })

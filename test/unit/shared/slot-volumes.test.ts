@@ -1,18 +1,18 @@
 /** The names of slot volumes, which paths get one, and what a Dockerfile says about its image's paths. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { MountType, ServiceSpec } from '../../../proto/gen/objects.ts'
 import { SLOT_PLACEHOLDER, toSlotVolumeSource } from '../../../src/shared/api-types/slot-volumes.ts'
 import { resolvePath } from '../../../src/shared/base/clean-path.ts'
 import { parseDockerfile, predictPaths } from '../../../src/shared/dockerfile/index.ts'
 import { classifyPaths, toImageVolumes } from '../../../src/shared/service-spec/slot-volumes.ts'
 
-test('two paths or services never get the same volume, and each name is valid', () => {
+test('two paths or services never get the same volume, and each name is valid', async () => {
   const unit = fc.constantFrom('a', 'b', '/', '-', '_', '.', ' ', 'é', 'x'.repeat(50))
   const path = fc.string({ unit, maxLength: 6 }).map((text) => resolvePath('/', `${text}a`))
   const place = fc.tuple(fc.constantFrom('s_a', 's_a-b', 's_a_b'), path)
-  fc.assert(
+  await fc.assert(
     fc.property(fc.uniqueArray(place, { selector: String, minLength: 100 }), (places) => {
       const names = places.map((each) => toSlotVolumeSource(...each).replace(SLOT_PLACEHOLDER, '1'))
       assert.equal(new Set(names).size, names.length)

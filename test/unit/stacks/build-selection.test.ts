@@ -4,7 +4,7 @@ import * as fs from 'node:fs'
 import { tmpdir } from 'node:os'
 import { dirname, join, relative } from 'node:path'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { resolveWithin } from '../../../src/runtime/layers/index.ts'
 import { Selection } from '../../../src/stacks/file-trees/selection.ts'
 
@@ -41,7 +41,7 @@ for (const [source, expected] of [
     )
   })
 
-test('a source leads to the same place after all files that are not selected have been deleted', () => {
+test('a source leads to the same place after all files that are not selected have been deleted', async () => {
   const pathOf = (...names: string[]) =>
     fc.array(fc.constantFrom(...names), { minLength: 1, maxLength: 3 }).map((parts) => parts.join('/'))
   const target = fc.option(pathOf('a', 'b', 'x', 'y', '..', '/a'), { nil: undefined, freq: 2 })
@@ -57,5 +57,5 @@ test('a source leads to the same place after all files that are not selected hav
     }
     assert.equal(resolveWithin(root.path, source), found)
   })
-  fc.assert(property)
+  await fc.assert(property)
 })

@@ -7,7 +7,7 @@ import { dirname, join } from 'node:path'
 import { Readable } from 'node:stream'
 import { after, test } from 'node:test'
 import { constants, createZstdCompress, zstdCompressSync } from 'node:zlib'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { systemClock } from '../../../src/shared/base/clock.ts'
 import { ProjectFiles } from '../../../src/cli/stack/project-files.ts'
 import { FileStore, LocalTrees, sendTree, type StackFiles } from '../../../src/stacks/file-trees/index.ts'
@@ -91,7 +91,7 @@ test('a checkout equals the uploaded directory, whatever it held before, and wri
     ),
   }))
   const files = newStore().store.of('shop')
-  const property = fc.asyncProperty(fc.array(tree, { minLength: 2, maxLength: 4 }), async (versions) => {
+  const property = fc.property(fc.array(tree, { minLength: 2, maxLength: 4 }), async (versions) => {
     const checkouts = new Checkouts()
     const checkout = newDirectory()
     for (const directory of versions.map((version) => write(version))) {

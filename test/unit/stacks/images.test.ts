@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { setImmediate } from 'node:timers/promises'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { BuildSpec, Node, NodeAvailability, NodeRole, NodeState, ServiceSpec } from '../../../proto/gen/objects.ts'
 import { toBuilds } from '../../../src/api/convert/release-builds.ts'
 import { listBuildInputs } from '../../../src/shared/dockerfile/index.ts'
@@ -107,7 +107,7 @@ for (const [name, nodes, place, expected] of CHOICES)
     else assert.throws(() => choose(nodes.split(', '), place), expected)
   })
 
-test('a worker without a label gets no build, whatever it reports and whatever happens to the managers', () => {
+test('a worker without a label gets no build, whatever it reports and whatever happens to the managers', async () => {
   const traits = fc.subarray(['arm', 'large', 'drained', 'full', 'down']).map((words) => words.join(' '))
   const place = fc.record({
     workersOnly: fc.boolean(),
@@ -123,7 +123,7 @@ test('a worker without a label gets no build, whatever it reports and whatever h
       return error instanceof EssaimError
     }
   })
-  fc.assert(property, { numRuns: 1_000 })
+  await fc.assert(property, { numRuns: 1_000 })
 })
 
 test('a new leader gives copies to the managers that it has not heard from yet', () => {
@@ -139,7 +139,7 @@ test('a worker keeps a copy only of the images that it may run', () => {
   assert.deepEqual(keepers('node.hostname!=w1'), ['w3'])
 })
 
-test('a built image ends up on two nodes, one of them a manager, and then stays there', () => {
+test('a built image ends up on two nodes, one of them a manager, and then stays there', async () => {
   const node = fc.record({ isManager: fc.boolean(), has: fc.boolean(), keeps: fc.boolean() })
   const property = fc.property(fc.array(node, { minLength: 1, maxLength: 6 }), (facts) => {
     fc.pre(facts.some(({ has }) => has))
@@ -168,7 +168,7 @@ test('a built image ends up on two nodes, one of them a manager, and then stays 
     )
     assert.deepEqual(round(settled), settled)
   })
-  fc.assert(property)
+  await fc.assert(property)
 })
 
 test('an image from a registry is protected where it was pulled, and is copied only to a node that may run it', () => {
@@ -260,7 +260,7 @@ test('a built image goes with its last release, and the cache with the last imag
   assert.deepEqual(findObsolete([...kept, ...obsolete], [`${web}:aaaaaaaaaaaa@${a}`], [next!]), obsolete)
 })
 
-test('a log hides a secret, however the output is divided', () => {
+test('a log hides a secret, however the output is divided', async () => {
   const secret = '{\n  //registry/:_authToken=npm_0123456789\r\n}\n'
   const filler = fc.constantFrom('', 'text', '\n', 'x'.repeat(65_530))
   const property = fc.property(filler, filler, fc.array(fc.integer({ min: 1, max: 40_000 })), (head, tail, sizes) => {
@@ -275,7 +275,7 @@ test('a log hides a secret, however the output is divided', () => {
     output.end()
     assert.equal(log.replaceAll(/\n+/g, ''), `${head}{  ***}${tail}Bearer *** ${tail}`.replaceAll('\n', ''))
   })
-  fc.assert(property, { numRuns: 50 })
+  await fc.assert(property, { numRuns: 50 })
 })
 
 test('a build cannot have so many lines of secrets that hiding them blocks its node', () => {

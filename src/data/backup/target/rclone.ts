@@ -71,6 +71,7 @@ export async function startRclone(address: TargetAddress, target: BackupTarget):
   const child = runConfined({ ...sandbox, command, signal: stop.signal })
   let log = ''
   child.stderr.on('data', (text: string) => (log = (log + text).slice(-LOG_BYTES)))
+  // @ts-expect-error The types of Node.js 26 allow only web streams here, although its own streams work too.
   const pipes = Duplex.from({ readable: child.stdout, writable: child.stdin })
   const session = connect('http://rclone', { createConnection: () => toHttp2Transport(pipes) })
   // Session errors can be ignored here, because each request receives them too.

@@ -59,20 +59,23 @@ export function withUsers(store: Store, clock: Clock, createService: (store: Sto
   const forAdmins = createService(guardedStore(store)).handlers
   const share = new CpuShare(clock)
   const wrapped = Object.entries(handlers).map(([name, handler]) => {
-    const serve = (caller: UserCaller, request: never, rest: never[]): unknown => {
-      if (name === 'findContainer') return store.view((view) => findContainer(toDeployer(view, caller), view, request))
-      if (name === 'issueWebhook') store.view((view) => authorizeWebhook(toDeployer(view, caller), view, request))
+    const serve = (caller: UserCaller, request: unknown, rest: never[]): unknown => {
+      if (name === 'findContainer')
+        return store.view((view) => findContainer(toDeployer(view, caller), view, request as FindContainerRequest))
+      if (name === 'issueWebhook')
+        store.view((view) => authorizeWebhook(toDeployer(view, caller), view, request as WebhookRequest))
       // The user's view would only look as if the stack had no variables.
       if (name.endsWith('StackVariables'))
         store.view((view) => authorizeVariables(toDeployer(view, caller), (request as StackVariablesRequest).stack))
-      const claimed = store.view((view) => claim(toDeployer(view, caller), view, name, request))
+      const claimed = store.view((view) => claim(toDeployer(view, caller), view, name, request as SpecRequest))
       return createService(scopedStore(store, caller, share)).handlers[name]?.(claimed as never, ...rest)
     }
-    const call = async (request: never, ...rest: never[]): Promise<unknown> => {
+    const call = async (request: unknown, ...rest: never[]): Promise<unknown> => {
       const { caller, signal } = (rest as unknown[]).at(-1) as CallContext
       if (caller.kind !== 'user') {
-        if (!SPEC_METHOD.test(name)) return await handler(request, ...rest)
-        return await forAdmins[name]?.(store.view((view) => claimForAdmin(view, name, request)) as never, ...rest)
+        if (!SPEC_METHOD.test(name)) return await handler(request as never, ...rest)
+        const claimed = store.view((view) => claimForAdmin(view, name, request as SpecRequest))
+        return await forAdmins[name]?.(claimed as never, ...rest)
       }
       if (share.delayMs(caller.userId) > 0) await share.wait(caller.userId, signal)
       return await share.measure(caller.userId, () => serve(caller, request, rest))

@@ -11,6 +11,7 @@
  */
 import { fstatSync, readSync } from 'node:fs'
 import { promisify } from 'node:util'
+import { isMarkedAsUntransferable } from 'node:worker_threads'
 import { constants, crc32, gunzipSync, zstdCompressSync, zstdDecompress } from 'node:zlib'
 import { MAX_LINE_BYTES } from '../../../runtime/log/messages.ts'
 import type { Encoding } from './layout.ts'
@@ -110,8 +111,8 @@ function parseTrailer(trailer: Buffer): Buffer | undefined {
 
 /** Frees a block now. The next one then gets memory that is still in the CPU's cache, which halves its cost. */
 export function releaseBlock({ buffer }: Buffer): void {
-  // Small buffers share their memory.
-  if (buffer instanceof ArrayBuffer && buffer.byteLength > Buffer.poolSize) buffer.transfer(0)
+  // Small buffers share Node's pool, which must stay.
+  if (buffer instanceof ArrayBuffer && !isMarkedAsUntransferable(buffer)) buffer.transfer(0)
 }
 
 /** Divides a block at the ends of lines. */

@@ -110,7 +110,7 @@ export const loadAddressKind = (slot: number): Expression => loadFib(FIB_DADDR, 
 export const loadSourceKind = (slot: number): Expression => loadFib(FIB_SADDR, FIB_RESULT_ADDRTYPE, slot)
 
 /** Loads whether a reply would leave through the interface on which the packet has arrived. */
-export const loadIsSymmetric: Expression = loadFib(FIB_SADDR | FIB_IIF | FIB_PRESENT, FIB_RESULT_OIF, 0)
+export const loadIsSymmetric = loadFib(FIB_SADDR | FIB_IIF | FIB_PRESENT, FIB_RESULT_OIF, 0)
 
 /** Loads the name of the interface through which a reply would leave. */
 export const loadReplyInterface = (slot: number): Expression => loadFib(FIB_SADDR, FIB_RESULT_OIFNAME, slot)
@@ -293,7 +293,7 @@ export const sourceNat = (ipv6: boolean): Expression =>
       .attrU32BE(3, registerAt(0)),
   )
 
-export const masquerade: Expression = expression('masq', () => undefined)
+export const masquerade = expression('masq', () => undefined)
 export const notrack: Expression = (writer) =>
   void writer.nest(NFTA_LIST_ELEM, (element) => element.attrString(NFTA_EXPR_NAME, 'notrack'))
 
@@ -310,7 +310,7 @@ export const rejectUnreachable6 = reject(REJECT_UNREACHABLE, ICMPV6_PORT_UNREACH
 const TCP_OPTION_MSS = 2
 const EXTHDR_TCP = 1
 /** Lowers the segment size in the option of a SYN packet to the register's value. It has two bytes at offset 2. */
-export const lowerSegmentSize: Expression = expression('exthdr', (w) =>
+export const lowerSegmentSize = expression('exthdr', (w) =>
   w
     .attrU32BE(7, registerAt(0))
     .attr(2, Uint8Array.of(TCP_OPTION_MSS))

@@ -1,5 +1,5 @@
 /** Generates Compose projects: two files that are merged, a file that they extend, and env files. */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 
 type Text = fc.Arbitrary<string>
 

@@ -6,7 +6,7 @@ import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { GitIgnore, listIgnorePatterns } from '../../../../src/shared/api-types/gitignore.ts'
 
 const NAMES = ['a', 'b', 'x.key', '*', '**', '*.key', '?', '[ab]', '[!a]', 'x*y', '\\#c', '#c', '.*']
@@ -22,7 +22,7 @@ const PATHS = ['', 'a/', 'b/', 'a/a/', 'a/b/', 'b/a/b/'].flatMap((directory) =>
   ['x.key', 'c', '#c', '.env'].map((name) => directory + name),
 )
 
-test('a project ignores the same files as with git', (t) => {
+test('a project ignores the same files as with git', async (t) => {
   const top = mkdtempSync(join(tmpdir(), 'gitignore-'))
   t.after(() => rmSync(top, { recursive: true }))
   execFileSync('git', ['init', '--quiet', top])
@@ -38,7 +38,7 @@ test('a project ignores the same files as with git', (t) => {
       stdout.split('\n').filter(Boolean),
     )
   }
-  fc.assert(fc.property(fc.record({ '': TEXT, 'a/': TEXT }), compare), {
+  await fc.assert(fc.property(fc.record({ '': TEXT, 'a/': TEXT }), compare), {
     numRuns: Number(process.env['ESSAIM_FUZZ_RUNS'] ?? 200),
   })
 })

@@ -4,7 +4,7 @@ import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { assertSameAsCompose, composeIsMissing } from '../../../kit/docker-compose.ts'
 import { PROJECT, SHELL } from './generated-projects.ts'
 
@@ -18,14 +18,14 @@ after(() => rmSync(directory, { recursive: true }))
 test(
   'a generated project gives the same release as its form from docker compose config',
   { skip: composeIsMissing },
-  (t) => {
+  async (t) => {
     let compared = 0
     const property = fc.property(PROJECT, (files) => {
       for (const [name, text] of Object.entries(files)) writeFileSync(join(directory, name), text)
       if (assertSameAsCompose({ directory, files: ['compose.yaml', 'more.yaml'], variables: SHELL })) compared += 1
     })
     // Each step of shrinking would start Compose again.
-    fc.assert(property, { seed: SEED, numRuns: RUNS, endOnFailure: true })
+    await fc.assert(property, { seed: SEED, numRuns: RUNS, endOnFailure: true })
     t.diagnostic(`Compose has accepted ${compared} of ${RUNS} projects`)
     assert.ok(compared > RUNS / 2)
   },

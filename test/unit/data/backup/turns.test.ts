@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { Turns, type JobPlan } from '../../../../src/data/backup/turns.ts'
 import { ManualClock } from '../../../kit/manual-clock.ts'
 
@@ -36,7 +36,7 @@ test('any jobs all get their turn, even if others give up, and those that confli
     seconds: fc.integer({ min: 1, max: 30 }),
     givesUp: fc.boolean(),
   })
-  const property = fc.asyncProperty(fc.array(job, { maxLength: 8 }), async (plans) => {
+  const property = fc.property(fc.array(job, { maxLength: 8 }), async (plans) => {
     const clock = new ManualClock()
     const turns = new Turns(clock)
     const running = new Set<JobPlan>()

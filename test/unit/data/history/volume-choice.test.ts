@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { PointKind, RestorePoint, type Volume, BackupRepository } from '../../../../proto/gen/objects.ts'
 import { chooseItem, chooseTogether, type Catalog } from '../../../../src/data/history/choice.ts'
 import { decodePoint, encodePoint, toBackupItems } from '../../../../src/data/history/entries.ts'
@@ -135,7 +135,7 @@ test("a node cannot list a point in another node's name, nor one that would brea
   assert.equal(decodePoint('/////w==', node('c')), undefined)
 })
 
-test('the volumes of a task get the newest moment that all of them have, or nothing', () => {
+test('the volumes of a task get the newest moment that all of them have, or nothing', async () => {
   const log = volume('log@a', { db: [1] }, { id: 'of-log' })
   const time = fc.integer({ min: 1, max: 12 })
   const property = fc.property(fc.uniqueArray(time), fc.uniqueArray(time), time, (ofDb, ofLog, atMs) => {
@@ -150,5 +150,5 @@ test('the volumes of a task get the newest moment that all of them have, or noth
         [common, common],
       )
   })
-  fc.assert(property)
+  await fc.assert(property)
 })

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { PointKind } from '../../../../proto/gen/objects.ts'
 import {
   classifyPoints,
@@ -26,7 +26,7 @@ const point = (kind: PointKind, timeMs: number, beforeRelease = 0): Retained => 
   volume: { id: 'db' },
 })
 
-test('after any pattern of changes, thinning keeps few points, and the data of each promised time', () => {
+test('after any pattern of changes, thinning keeps few points, and the data of each promised time', async () => {
   const burst = fc.record({ idleMs: fc.nat(2 * DAY), minutes: fc.integer({ min: 1, max: 1_600 }) })
   const property = fc.property(fc.array(burst, { minLength: 1, maxLength: 3 }), (bursts) => {
     const all: Retained[] = []
@@ -50,7 +50,7 @@ test('after any pattern of changes, thinning keeps few points, and the data of e
       for (let atMs = nowMs - (nowMs % (step * MINUTE)); atMs >= nowMs - span * MINUTE; atMs -= step * MINUTE)
         assert.equal(asOf(kept, atMs), asOf(all, atMs))
   })
-  fc.assert(property, { numRuns: 20 })
+  await fc.assert(property, { numRuns: 20 })
 })
 
 test('a point expires if the next one covers the same step of the thinning', () => {
@@ -77,7 +77,7 @@ test('three releases keep their copies, and after a week only the newest does', 
   )
 })
 
-test('manual points never expire, whatever follows them and however the clock jumps', () => {
+test('manual points never expire, whatever follows them and however the clock jumps', async () => {
   const later = fc.record({ kind: fc.constantFrom(MANUAL, PERIODIC, RELEASE), afterMs: fc.nat(400 * DAY) })
   const property = fc.property(fc.array(later), fc.nat(900 * DAY), fc.nat(900 * DAY), (others, earliestMs, jumpMs) => {
     const sorted = others.toSorted((a, b) => a.afterMs - b.afterMs)
@@ -88,7 +88,7 @@ test('manual points never expire, whatever follows them and however the clock ju
       [],
     )
   })
-  fc.assert(property)
+  await fc.assert(property)
 })
 
 test('a removed volume expires after seven days, and replaced data never', () => {
@@ -131,7 +131,7 @@ test('the deletion of points frees only the blocks that no other point shares', 
   assert.deepEqual(freed, [10, 15, 115, 15])
 })
 
-test('the first point after the last complete release outlasts any retries, and few points are kept', () => {
+test('the first point after the last complete release outlasts any retries, and few points are kept', async () => {
   const attempts = fc.array(fc.record({ afterMs: fc.nat(9 * DAY), completes: fc.boolean() }), { size: 'medium' })
   const property = fc.property(attempts, (releases) => {
     let kept: readonly Retained[] = []
@@ -152,7 +152,7 @@ test('the first point after the last complete release outlasts any retries, and 
       first = undefined
     }
   })
-  fc.assert(property)
+  await fc.assert(property)
 })
 
 test('a jump of the clock expires no earlier point, and the points after it are still thinned', () => {

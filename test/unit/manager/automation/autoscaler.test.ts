@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { UsageReport } from '../../../../proto/gen/usage.ts'
 import { parsePolicies } from '../../../../src/manager/automation/policy.ts'
 import { needOf } from '../../../../src/manager/automation/scale-plan.ts'
@@ -27,10 +27,10 @@ test('tasks are added immediately, and removed when the quiet period has not nee
   assert.equal(await under(leader, 0, 20), 1)
 })
 
-test('a load that varies by a tenth never reverses a decision, however short the quiet period is', () => {
+test('a load that varies by a tenth never reverses a decision, however short the quiet period is', async () => {
   const policy = parsePolicies(specOf({ ...BY_REQUESTS, 'essaim.scale.max': '1000' })).scale!
   const percents = fc.array(fc.integer({ min: 100, max: 110 }), { minLength: 20 })
-  fc.assert(
+  await fc.assert(
     fc.property(
       fc.integer({ min: 1, max: 50_000 }),
       fc.integer({ min: 1, max: 1_000 }),

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { parseSchedule } from '../../../../src/manager/backup/coverage.ts'
 import { parseRetention, selectKept, withHourly } from '../../../../src/manager/backup/retention.ts'
 import { planBackup } from '../../../../src/manager/backup/timing.ts'
@@ -31,10 +31,10 @@ test('retention does not count days without a backup', () => {
   assert.equal(kept('daily=3', [at('01-01T03:00'), at('01-02T03:00'), at('12-01T03:00')]).length, 3)
 })
 
-test('retention after each backup keeps the same as retention once at the end, and always the newest', () => {
+test('retention after each backup keeps the same as retention once at the end, and always the newest', async () => {
   const gaps = fc.array(fc.integer({ min: 1, max: 40 * 86_400_000 }), { minLength: 1, maxLength: 60 })
   const rules = fc.subarray(['last=2', 'hourly=3', 'daily=4', 'weekly=2', 'monthly=3', 'yearly=2'], { minLength: 1 })
-  fc.assert(
+  await fc.assert(
     fc.property(gaps, rules, (steps, parts) => {
       const rule = parseRetention(parts.join())!
       let timeMs = 0

@@ -67,7 +67,7 @@ export interface TestCluster {
   stop(): Promise<void>
 }
 
-export function memoryStore(clock: Clock = systemClock()): Store {
+export function memoryStore(clock = systemClock()): Store {
   let index = 0
   const store: Store = createStore({
     clock,

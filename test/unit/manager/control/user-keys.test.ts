@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { generateKeyPairSync, X509Certificate } from 'node:crypto'
 import { test, type TestContext } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { ApiCertificateRequest, CreateLinkRequest, type UserCaller } from '../../../../proto/gen/control.ts'
 import { Passkey, UserSpec } from '../../../../proto/gen/objects.ts'
 import { listCredentials, type HeldCredential } from '../../../../src/shared/access/index.ts'
@@ -72,7 +72,7 @@ test('whatever a viewer makes with a key ends at its last date, and is removed w
   const other = await scene.makeKey('ana')
   const steps = fc.array(fc.constantFrom('key', 'session', 'passkey', 'renewal', 'logout'), { maxLength: 6 })
   let handles = 0
-  const property = fc.asyncProperty(steps, async (chosen) => {
+  const property = fc.property(steps, async (chosen) => {
     const root = await scene.makeKey('ana', undefined, { validMs: DAY_MS, renewableMs: 9 * DAY_MS })
     let held = root
     for (const step of chosen) {
@@ -149,7 +149,7 @@ test('what a stolen session has made can be removed after the thief has logged o
   }
 })
 
-test('no number of extra backups removes one that the rule keeps', () => {
+test('no number of extra backups removes one that the rule keeps', async () => {
   const property = fc.property(fc.array(fc.boolean(), { maxLength: 30 }), (extras) => {
     const backups = extras.map((extra, index) => ({ extra, timeMs: (index * DAY_MS) / 3 }))
     const rule = [
@@ -166,7 +166,7 @@ test('no number of extra backups removes one that the rule keeps', () => {
     )
     assert.ok(kept.filter(({ extra }) => extra).length <= 3 && kept.at(-1) === backups.at(-1))
   })
-  fc.assert(property)
+  await fc.assert(property)
 })
 
 test('a login while the clock was ahead does not block the passkey, and later logins still work only once', async (t) => {

@@ -1,7 +1,7 @@
 /** The leader reads only a part of the routes after a change. Each test compares that with reading all of them. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { Cluster, Release, Secret, Service } from '../../../../proto/gen/objects.ts'
 import { HttpChannel } from '../../../../src/manager/dispatcher/assignments/http-channel.ts'
 import { httpServices } from '../../../../src/manager/http-routes/http-services.ts'
@@ -71,7 +71,7 @@ function write(view: WriteView, { kind, object }: Edit, removes: boolean): void 
 /** Generates histories of the store. `createCheck` returns a function that is called after each commit of a history. */
 function forAllHistories(createCheck: () => (view: ReadView, changes: readonly Change[]) => void): Promise<void> {
   const histories = fc.array(fc.tuple(edits, fc.boolean()), { maxLength: 30, size: 'max' })
-  const property = fc.asyncProperty(histories, async (history) => {
+  const property = fc.property(histories, async (history) => {
     const proposer = new MemoryProposer()
     const store = createStore({ proposer, clock: new ManualClock() })
     proposer.attach(store)

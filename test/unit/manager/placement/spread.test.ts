@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { TaskSpec, type Node } from '../../../../proto/gen/objects.ts'
 import { orderBySpread, Spread, toSpreadPath } from '../../../../src/manager/placement/index.ts'
 import { node } from '../orchestrator/builders.ts'
@@ -34,9 +34,9 @@ test('three replicas in each of two zones scale down to two in each', () => {
   assert.deepEqual(kept.map(({ id }) => id).sort(), ['a1', 'a2', 'b1', 'b1'])
 })
 
-test('after scaling down, no removed replica would have spread the service better than a kept one', () => {
+test('after scaling down, no removed replica would have spread the service better than a kept one', async () => {
   const names = fc.stringMatching(/^[abc][12][xy]$/)
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(names, { minLength: 1, maxLength: 12 }), fc.nat(), (homes, seed) => {
       const ordered = keep(BY_ZONE_AND_RACK, homes.map(at), homes.length)
       const kept = ordered.slice(0, seed % homes.length)

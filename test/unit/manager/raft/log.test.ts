@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { hasCode } from '../../../../src/shared/base/errors.ts'
 import { seededRandom } from '../../../../src/shared/base/random.ts'
 import type { Entry } from '../../../../src/manager/raft/core/index.ts'
@@ -230,7 +230,7 @@ test('a wrong key is refused, and a previous key still works', async () => {
   assert.equal(initial?.entries.length, 6)
 })
 
-test('groups and headers survive encoding', () => {
+test('groups and headers survive encoding', async () => {
   const safe = fc.integer({ min: 0, max: Number.MAX_SAFE_INTEGER })
   const entries = fc.array(
     fc.record(
@@ -256,9 +256,9 @@ test('groups and headers survive encoding', () => {
     },
     PLAIN,
   )
-  fc.assert(fc.property(group, (value) => assert.deepEqual(decodeGroup(encodeGroup(value)), value)))
+  await fc.assert(fc.property(group, (value) => assert.deepEqual(decodeGroup(encodeGroup(value)), value)))
   const header = fc.record({ sequence: safe, salt: fc.uint8Array({ minLength: 32, maxLength: 32 }) })
-  fc.assert(
+  await fc.assert(
     fc.property(header, ({ sequence, salt }) => {
       const decoded = decodeHeader('segment', encodeHeader('segment', { sequence, salt, keyId: '00112233aabbccdd' }))
       assert.equal(decoded?.sequence, sequence)

@@ -1,7 +1,7 @@
 /** Whatever a malicious or faulty member sends, the core does not throw and keeps the committed entries. */
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import {
   RaftCore,
   encodeChange,
@@ -344,8 +344,8 @@ for (const [role, make] of Object.entries({
   'a follower': following,
   'a member that stands for election': () => coreOfThree(1),
 })) {
-  test(`${role} survives arbitrary messages and keeps all committed entries`, () => {
-    fc.assert(
+  test(`${role} survives arbitrary messages and keeps all committed entries`, async () => {
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 40 }), (steps) => {
         const core = make()
         const seen: Entry[] = []

@@ -1,12 +1,12 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { committedIndex, voteResult, type Vote } from '../../../../src/manager/raft/core/quorum.ts'
 
 const voters = fc.uniqueArray(fc.integer({ min: 1, max: 50 }), { maxLength: 9 })
 
-test('the committed index matches a simple count of the majority', () => {
-  fc.assert(
+test('the committed index matches a simple count of the majority', async () => {
+  await fc.assert(
     fc.property(voters, fc.array(fc.integer({ min: 0, max: 12 }), { minLength: 9, maxLength: 9 }), (ids, indexes) => {
       const held = (id: number): number => indexes[ids.indexOf(id)] ?? 0
       let expected = 0
@@ -18,12 +18,12 @@ test('the committed index matches a simple count of the majority', () => {
   )
 })
 
-test('the vote result matches a search over all outstanding votes', () => {
+test('the vote result matches a search over all outstanding votes', async () => {
   const responses = fc.array(fc.constantFrom<Vote | undefined>('granted', 'weak', 'rejected', undefined), {
     minLength: 5,
     maxLength: 5,
   })
-  fc.assert(
+  await fc.assert(
     fc.property(fc.integer({ min: 1, max: 5 }), responses, (count, given) => {
       const ids = Array.from({ length: count }, (_, at) => at + 1)
       const votes = new Map<number, Vote>()

@@ -36,7 +36,7 @@ export async function newTestCa(organization: string): Promise<TestCa> {
         ...validity,
         signingAlgorithm: ALGORITHM,
         publicKey: own.publicKey as never,
-        signingKey: keys.privateKey as never,
+        signingKey: keys.privateKey,
       })
       const pkcs8 = await webcrypto.subtle.exportKey('pkcs8', own.privateKey)
       const privateKey = x509.PemConverter.encode(pkcs8, 'PRIVATE KEY')

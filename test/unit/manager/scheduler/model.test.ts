@@ -1,7 +1,7 @@
 /** The scheduler against a model that looks at every node for every task. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { TaskState, type Node, type Task } from '../../../../proto/gen/objects.ts'
 import { SchedulerCore } from '../../../../src/manager/scheduler/index.ts'
 import { nodeAttribute } from '../../../../src/manager/constraint/index.ts'
@@ -173,8 +173,8 @@ for (const [strategy, lists, sharingLimit] of ['spread', 'pack', 'binpack'].flat
       [name, 'own', 0],
     ] as const,
 )) {
-  test(`${strategy}, ${lists} lists: every decision is the model's, through joins, label changes, estimates, samples, ends and refusals`, () => {
-    fc.assert(
+  test(`${strategy}, ${lists} lists: every decision is the model's, through joins, label changes, estimates, samples, ends and refusals`, async () => {
+    await fc.assert(
       fc.property(
         fc.array(taskOptions, { minLength: 4, maxLength: 4 }),
         fc.array(nodeOptions, { maxLength: 8 }),

@@ -1,13 +1,13 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { IdSet } from '../../../../src/manager/store/id-set.ts'
 
 const id = fc.integer({ min: 0, max: 3_000 }).map((value) => value.toString(36).padStart(3, '0'))
 
-test('an id set behaves like a sorted array without duplicates', () => {
+test('an id set behaves like a sorted array without duplicates', async () => {
   const operations = fc.array(fc.record({ add: fc.boolean(), id }), { maxLength: 3_000, size: 'max' })
-  fc.assert(
+  await fc.assert(
     fc.property(operations, id, (list, start) => {
       const set = new IdSet<string>()
       const model = new Set<string>()

@@ -1,7 +1,7 @@
 /** Compares the store with a simple model: a map that is copied and scanned. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { Network, Service, Task, TaskState } from '../../../../proto/gen/objects.ts'
 import { createStore, type ReadView, type Store, type WriteView } from '../../../../src/manager/store/index.ts'
 import { ManualClock } from '../../../kit/manual-clock.ts'
@@ -170,7 +170,7 @@ const instantClock = new (class extends ManualClock {
 
 test('reads match the model inside transactions, on the leader and on a follower', async () => {
   await fc.assert(
-    fc.asyncProperty(
+    fc.property(
       fc.array(fc.array(operation, { maxLength: 6 }), { maxLength: 25, size: 'max' }),
       async (transactions) => {
         const { leader, follower } = open()
@@ -200,7 +200,7 @@ test('reads match the model inside transactions, on the leader and on a follower
 
 test('a snapshot is not affected by concurrent writes, and restores the same state', async () => {
   await fc.assert(
-    fc.asyncProperty(
+    fc.property(
       fc.array(operation, { maxLength: 80, size: 'max' }),
       fc.array(operation, { maxLength: 80, size: 'max' }),
       async (before, during) => {

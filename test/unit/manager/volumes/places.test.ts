@@ -1,7 +1,7 @@
 /** What the leader records about the data of slots, and what follows from it. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import {
   DataPlace,
   Mount,
@@ -232,7 +232,7 @@ const directories = fc.constantFrom('', 'pg')
 test('an edit of a database with an unknown image is reported exactly if its directory leads to other files', async () => {
   const layouts = fc.record({ source: sources, target: targets, directory: directories })
   await fc.assert(
-    fc.asyncProperty(
+    fc.property(
       layouts,
       sources,
       targets,
@@ -251,7 +251,7 @@ test('an edit of a database with an unknown image is reported exactly if its dir
 test('an edit of any program is reported exactly if files are no longer at their path', async () => {
   const mounts = fc.tuple(sources, targets)
   await fc.assert(
-    fc.asyncProperty(mounts, mounts, fc.boolean(), async (before, after, isEmpty) => {
+    fc.property(mounts, mounts, fc.boolean(), async (before, after, isEmpty) => {
       const { store, stored } = await report(withMount(...before), { source: '/srv' })
       const left = store.view((view) => listLeftMounts(view, stored, withMount(...after).spec!, () => isEmpty))
       assert.equal(left.length > 0, !isEmpty && before.join() !== after.join())

@@ -1,19 +1,19 @@
 /** The pure parts of the log archive: what is deleted, who sees which service, and what reaches a terminal. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { toOutputText, toTerminalLine } from '../../../../src/cli/output/terminal-text.ts'
 import { MIN_FILE_BYTES, planDeletions } from '../../../../src/monitoring/history/logs/retention.ts'
 import { listVisible, selectServices, toSelector } from '../../../../src/monitoring/history/logs/selection.ts'
 
-test('the archive fits its limit, and a service within an equal share loses nothing to a noisy one', () => {
+test('the archive fits its limit, and a service within an equal share loses nothing to a noisy one', async () => {
   const file = fc.record({
     service: fc.constantFrom('a', 'b', 'c'),
     bytes: fc.integer({ min: MIN_FILE_BYTES, max: 1e6 }),
     lastMs: fc.nat(1_000),
   })
   const sum = (files: readonly { bytes: number }[]): number => files.reduce((total, { bytes }) => total + bytes, 0)
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(file, { maxLength: 40 }), fc.nat(1e7), (files, maxBytes) => {
       const deleted = planDeletions(files, { maxBytes, oldestMs: 0 })
       const kept = files.filter((each) => !deleted.includes(each))

@@ -1,7 +1,7 @@
 /** The filters of log blocks. The search's own matcher is the oracle. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { createMatcher } from '../../../../src/monitoring/history/logs/scan.ts'
 import { createFilter, createFilterTest, listRequiredTexts } from '../../../../src/monitoring/history/logs/trigrams.ts'
 
@@ -26,13 +26,13 @@ test('a filter excludes a word that its block does not have, and knows words acr
   assert.deepEqual(['timeout', 'index.*disk', 'error disk', 'timeout|html'].map(mayMatch), [false, true, true, true])
 })
 
-test('a filter never excludes a block that matches', () => {
+test('a filter never excludes a block that matches', async () => {
   const TEXT = ['a', 'b', 'ab', 'abb', 'bab', 'A', 'ä', '.', '{', '}', '1', ']', '|', '\\', '\u001b[1m', '\u212a', 'k']
   const SYNTAX = String.raw`( ) (?: (?! (?<= (?<n> (?i: | * + ? {0} {1,2} {,1} [a|] [^] [] [(] [\]a] ^ $ \b \d \. \\ \| \( \x61 \141 \cI \k<n> \1 \p{L}`
   const piece = fc.oneof({ arbitrary: fc.constantFrom(...TEXT), weight: 2 }, fc.constantFrom(...SYNTAX.split(' ')))
   const [patterns, lines] = [piece, fc.constantFrom(...TEXT)].map((unit) => fc.string({ unit, maxLength: 7 }))
   let matched = 0
-  fc.assert(
+  await fc.assert(
     fc.property(patterns!, fc.array(lines!, { minLength: 10 }), fc.boolean(), (grep, texts, ignoreCase) => {
       let matches: (text: string) => boolean
       try {

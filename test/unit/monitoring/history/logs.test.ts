@@ -7,7 +7,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test, type TestContext } from 'node:test'
 import { gzipSync } from 'node:zlib'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { systemClock } from '../../../../src/shared/base/clock.ts'
 import { silentLogger } from '../../../../src/shared/base/logger.ts'
 import type { TaskLog } from '../../../../src/engine/contract.ts'
@@ -186,7 +186,7 @@ const shorten = (texts: readonly string[]): string[] =>
 
 test(`each line is whole for every reader, wherever files, blocks and the requested lines end (seed ${SEED})`, async (t) => {
   const logs = fc.array(WRITE, { minLength: 100, maxLength: 400, size: 'max' })
-  for (const [run, writes] of fc.sample(logs, { seed: SEED, numRuns: 4 }).entries()) {
+  for (const [run, writes] of (await fc.sample(logs, { seed: SEED, numRuns: 4 })).entries()) {
     const { files, lines } = createLog(run === 0 ? writes.map((write) => ({ ...write, rotates: false })) : writes)
     const inContainer = new Node(t)
     const archived = new Node(t)
@@ -206,7 +206,7 @@ test(`each line is whole for every reader, wherever files, blocks and the reques
       return shorten(found)
     }
     const texts = shorten(lines.map(({ text }) => text))
-    for (const first of fc.sample(fc.nat(lines.length - 1), { seed: SEED + run, numRuns: 4 })) {
+    for (const first of await fc.sample(fc.nat(lines.length - 1), { seed: SEED + run, numRuns: 4 })) {
       const ms = START_MS + (lines[first]?.ms ?? 0)
       const tail = lines.length - first
       assert.deepEqual(await read({ sinceNs: BigInt(ms) * 1_000_000n }), texts.slice(first))

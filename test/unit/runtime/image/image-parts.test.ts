@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { describe, test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import type { OciDescriptor } from '../../../../src/shared/api-types/images.ts'
 import { applyChanges } from '../../../../src/runtime/image/make-image.ts'
 import { referenceMatches, untilMs } from '../../../../src/runtime/image/filters.ts'
@@ -120,9 +120,9 @@ describe('tar', () => {
     assert.ok(parser.complete)
     return headers
   }
-  test('what the writer writes, the parser and GNU tar read, in pieces of any size', () => {
+  test('what the writer writes, the parser and GNU tar read, in pieces of any size', async () => {
     const name = fc.stringMatching(/^[a-zé]{1,60}(\/[a-z]{1,70}){0,4}$/)
-    fc.assert(
+    await fc.assert(
       fc.property(
         fc.array(fc.tuple(name, fc.string({ maxLength: 700 })), { minLength: 1, maxLength: 4 }),
         fc.integer({ min: 1, max: 3_000 }),

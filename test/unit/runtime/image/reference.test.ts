@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import {
   familiarString,
   parseReference,
@@ -49,14 +49,14 @@ for (const [text, message] of [
   })
 }
 
-test('a formatted reference parses to the same value', () => {
+test('a formatted reference parses to the same value', async () => {
   const part = fc.stringMatching(/^[a-z0-9]{1,8}$/)
   const reference = fc.tuple(
     fc.constantFrom('', 'localhost/', 'h.example:5000/'),
     fc.array(part, { minLength: 1, maxLength: 3 }),
     fc.stringMatching(/^\w[\w.-]{0,10}$/),
   )
-  fc.assert(
+  await fc.assert(
     fc.property(reference, ([host, path, tag]) => {
       const parsed = parseReference(`${host}${path.join('/')}:${tag}`)
       assert.deepEqual(parseReference(familiarString(parsed)), parsed)

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import type { LogLine } from '../../../../src/runtime/log/format.ts'
 import { wholeLines } from '../../../../src/runtime/log/index.ts'
 
@@ -32,7 +32,7 @@ const textsOf = (parts: readonly Part[], name: Part[0]): string[] =>
 
 test('each line of a stream is yielded whole, wherever its parts and batches end', () =>
   fc.assert(
-    fc.asyncProperty(BATCHES, async (batches) => {
+    fc.property(BATCHES, async (batches) => {
       const joined = await join(batches, Infinity)
       for (const stream of STREAMS) {
         const written = textsOf(batches.flat(), stream).join('')
@@ -43,7 +43,7 @@ test('each line of a stream is yielded whole, wherever its parts and batches end
 
 test('no byte is added or dropped when long lines are divided', () =>
   fc.assert(
-    fc.asyncProperty(BATCHES, fc.nat(12), async (batches, maxBytes) => {
+    fc.property(BATCHES, fc.nat(12), async (batches, maxBytes) => {
       const joined = await join(batches, maxBytes)
       for (const stream of STREAMS)
         assert.equal(textsOf(joined, stream).join(''), textsOf(batches.flat(), stream).join(''))

@@ -1,7 +1,7 @@
 /** The tree that nodes form when each of them refers callers by `Receivers`. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { Receivers, REMEMBER_MS } from '../../../../src/runtime/registry/receivers.ts'
 
 /**
@@ -23,8 +23,8 @@ function distribute(count: number, next: (waiting: number) => number): ReadonlyM
 }
 
 for (const count of [6, 20, 100])
-  test(`${count} nodes ask in any order: no node sends more than twice, and the tree is as flat as possible`, () => {
-    fc.assert(
+  test(`${count} nodes ask in any order: no node sends more than twice, and the tree is as flat as possible`, async () => {
+    await fc.assert(
       fc.property(fc.gen(), (generate) => {
         const sources = distribute(count, (waiting) => generate(fc.nat, { max: waiting - 1 }))
         const depthOf = (nodeId: string): number => (nodeId === 'first' ? 0 : 1 + depthOf(sources.get(nodeId)!))

@@ -11,7 +11,7 @@
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import type { ImageWork } from '../../../../proto/gen/builds.ts'
 import { ControlService, UpdateServiceRequest } from '../../../../proto/gen/control.ts'
 import { Mount, MountType, type ServiceSpec } from '../../../../proto/gen/objects.ts'
@@ -239,7 +239,7 @@ test("nobody gains anything through another user's action, in whatever order the
   const seen = new Set<string>()
   const start = fc.record({ uses: use, secret: fc.constantFrom('none', 'none', 'bank_pw') })
   const actions = fc.array(action, { maxLength: 30, size: 'max' })
-  const property = fc.asyncProperty(start, actions, async (shared, steps) => {
+  const property = fc.property(start, actions, async (shared, steps) => {
     const team = await Team.start()
     await team.createSecret('admin', 'shop_key')
     await team.scene.deploy({

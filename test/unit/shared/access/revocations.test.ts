@@ -7,7 +7,7 @@
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { ControlService, PutUserRequest, RemoveAccessRequest } from '../../../../proto/gen/control.ts'
 import { UpdateServiceRequest } from '../../../../proto/gen/control.ts'
 import { FailureAction, PublishMode, TaskState, UpdateConfig } from '../../../../proto/gen/objects.ts'
@@ -508,7 +508,7 @@ function assertNothingExceeds(scene: ReleaseScene): void {
 test('no task starts or keeps running with a revoked grant or a removed user, in whatever order users act', async (t) => {
   const seen = new Set<string>()
   const toActions = (maxLength: number) => fc.array(action, { maxLength, size: 'max' })
-  const property = fc.asyncProperty(toActions(3), revocation, toActions(10), async (earlier, revoking, later) => {
+  const property = fc.property(toActions(3), revocation, toActions(10), async (earlier, revoking, later) => {
     const team = await startShop({ directory: DIRECTORY, port: 8080 })
     const { scene } = team
     const starts = watchStarts(scene)

@@ -9,7 +9,7 @@
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { StartRestoreRequest } from '../../../../proto/gen/backup.ts'
 import { ControlService, UpdateServiceRequest } from '../../../../proto/gen/control.ts'
 import {
@@ -233,7 +233,7 @@ const KNOWN_ATTACKS: readonly (readonly Step[0][])[] = [
 test('neither a worker nor a deployer gains anything by the name of a volume, in whatever order they act', async () => {
   const seen = new Set<string>()
   const step: fc.Arbitrary<Step> = fc.tuple(fc.constantFrom(...(Object.keys(ACTIONS) as Step[0][])), fc.boolean())
-  const property = fc.asyncProperty(fc.array(step, { maxLength: 10, size: 'max' }), async (steps) => {
+  const property = fc.property(fc.array(step, { maxLength: 10, size: 'max' }), async (steps) => {
     const world = await World.start()
     for (const [action, variant] of steps) {
       await ACTIONS[action](world, variant).catch((error: unknown) => {

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { Glob } from '../../../../src/shared/base/glob.ts'
 
 /** Short texts of few characters, so that many match. */
@@ -8,8 +8,8 @@ const textOf = (...units: readonly string[]): fc.Arbitrary<string> =>
   fc.array(fc.constantFrom(...units), { maxLength: 7 }).map((parts) => parts.join(''))
 const expressionOf = (pattern: string, any: string): string => pattern.replaceAll('*', `${any}*`).replaceAll('?', any)
 
-test('patterns match what a regular expression does', () => {
-  fc.assert(
+test('patterns match what a regular expression does', async () => {
+  await fc.assert(
     fc.property(textOf('a', 'b', '/', '*', '?', '[ab]'), textOf('a', 'b', '/'), (pattern, text) => {
       assert.equal(new Glob(pattern).matches(text), new RegExp(`^${expressionOf(pattern, '[^/]')}$`).test(text))
       if (!pattern.includes('a') && !pattern.includes('b')) return

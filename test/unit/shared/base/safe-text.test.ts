@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { findSecretValues, toSafeLog, toSafeText } from '../../../../src/shared/base/safe-text.ts'
 
 test('a message keeps its reason, and loses passwords and control characters', () => {
@@ -21,9 +21,9 @@ test('a message keeps its reason, and loses passwords and control characters', (
   for (const [text, expected] of Object.entries(cases)) assert.equal(toSafeText(text), expected)
 })
 
-test('a password in the options of a mount is hidden wherever a message quotes it', () => {
+test('a password in the options of a mount is hidden wherever a message quotes it', async () => {
   const password = fc.string({ minLength: 4, unit: 'grapheme' }).map((text) => `Q${text.replaceAll(',', ',,')}Z7`)
-  fc.assert(
+  await fc.assert(
     fc.property(password, (secret) => {
       const secrets = findSecretValues([['o', `username=u,password=${secret},vers=3`]])
       assert.equal(toSafeText(`wrong login ${secret}!`, secrets), 'wrong login ***!')

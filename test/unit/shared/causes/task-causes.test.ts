@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { StoredTaskCause, FailureAction } from '../../../../proto/gen/objects.ts'
 import { conflict, invalidArgument } from '../../../../src/shared/base/errors.ts'
 import { NODE_WENT_DOWN, NODE_OUT_OF_MEMORY } from '../../../../src/shared/causes/node-down.ts'
@@ -20,8 +20,8 @@ const kills = fc.record({
   outOfMemory: fc.integer({ min: 4, max: 99_999 }).map((mebibytes) => ({ limitBytes: mebibytes * 2 ** 20 })),
 })
 
-test("an exit has the same cause while the task starts, while it runs, in the store, and in an older node's text", () => {
-  fc.assert(
+test("an exit has the same cause while the task starts, while it runs, in the store, and in an older node's text", async () => {
+  await fc.assert(
     fc.property(fc.oneof(exits, kills), (exit) => {
       const { error, cause } = afterExit(exit)
       assert.deepEqual(toTaskError(toExitError(exit)), { error, cause })

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import type { Mount } from '../../../../src/shared/api-types/containers.ts'
 import type { UntrackedChoice } from '../../../../src/shared/api-types/seeds.ts'
 import type { ComposeDirectory } from '../../../../src/shared/compose/files.ts'
@@ -198,9 +198,9 @@ describe('nested directories', () => {
     assert.deepEqual(sent(result), { seed: 'data/a' })
   })
 
-  test('stay where they are, and look the same to all services, whichever mounts come and go', () => {
+  test('stay where they are, and look the same to all services, whichever mounts come and go', async () => {
     const paths = fc.uniqueArray(fc.constantFrom('d', 'd/a', 'd/a/b', 'd/c', 'e'), { minLength: 1 })
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(paths, { minLength: 2, maxLength: 4 }), (history) => {
         let running = NOTHING_RUNS
         const places = new Map<string, string>()

@@ -1,7 +1,7 @@
 /** The oracle for an export is the comparison by which the leader decides whether a deployment changes a service. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { parse } from 'yaml'
 import type { NetworkResource } from '../../../../src/shared/api-types/networks.ts'
 import { serviceSpecFromJson, serviceSpecToJson } from '../../../../src/api/convert/services.ts'
@@ -267,7 +267,7 @@ function deploy(text: string, specs: readonly object[], environment = {}) {
   return toRelease(project, { stack: 'shop', running: { ...NOTHING_RUNS, specs, networks: NETWORKS } }).request
 }
 
-test('deploying the export of any stack changes no service, and creates no network', () => {
+test('deploying the export of any stack changes no service, and creates no network', async () => {
   const stacks = fc.uniqueArray(service, { minLength: 1, maxLength: 3, selector: ({ Name }) => Name })
   const property = fc.property(stacks, (all) => {
     const stored = all.map(store)
@@ -283,7 +283,7 @@ test('deploying the export of any stack changes no service, and creates no netwo
     for (const { Name, External } of Networks)
       assert.equal(External, !['shop_default', 'backend'].includes(Name), exported)
   })
-  fc.assert(property, { numRuns: Number(process.env['RUNS'] ?? 40), endOnFailure: true })
+  await fc.assert(property, { numRuns: Number(process.env['RUNS'] ?? 40), endOnFailure: true })
 })
 
 test("a stack from a usual Compose file is exported with Compose's own keys, and its job does not run again", () => {

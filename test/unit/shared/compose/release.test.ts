@@ -1,7 +1,7 @@
 /** What a project for Docker Compose becomes in a cluster. */
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import type { ReleaseService } from '../../../../src/shared/api-types/releases.ts'
 import type { ComposeDirectory } from '../../../../src/shared/compose/files.ts'
 import { loadComposeFiles, type ComposeFile, type ComposeLoadOptions } from '../../../../src/shared/compose/load.ts'
@@ -204,7 +204,7 @@ describe('a key has the meaning that it has for Compose', () => {
 })
 
 describe('a file means one thing', () => {
-  test('with any mix of keys, however its services were deployed before', () => {
+  test('with any mix of keys, however its services were deployed before', async () => {
     const keys = MEANINGS.filter(([, , , , rest]) => rest === undefined).map(([, lines]) => lines)
     const mix = fc.uniqueArray(fc.constantFrom(...keys, 'command: a | b'), { minLength: 1 }).map((all) => {
       const lines = all.flatMap((each) => each.split('\n'))
@@ -216,7 +216,7 @@ describe('a file means one thing', () => {
       for (const running of [afterSwarm(text), after(fresh)])
         assert.deepEqual(release(text, { running }).request, fresh.request)
     })
-    fc.assert(property, { seed: 1, numRuns: 200 })
+    await fc.assert(property, { seed: 1, numRuns: 200 })
   })
 
   test('with the name of the stack as that of the project, unless the user has set another', () => {
@@ -456,12 +456,12 @@ const LASTING_KEYS = [
   { build: { context: './missing' } },
 ]
 
-test('neither the same deployment nor an unrelated edit repeats a remark', () => {
+test('neither the same deployment nor an unrelated edit repeats a remark', async () => {
   const canBeDeployed = (keys: object): boolean => !('network_mode' in keys && 'networks' in keys)
   const keysOfWeb = fc
     .subarray(LASTING_KEYS, { minLength: 1 })
     .map((all): object => Object.assign({}, ...all) as object)
-  fc.assert(
+  await fc.assert(
     fc.property(keysOfWeb.filter(canBeDeployed), (keys) => {
       const toText = (VERSION: string): string =>
         JSON.stringify({

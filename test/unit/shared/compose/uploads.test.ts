@@ -4,7 +4,7 @@
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { hasCode } from '../../../../src/shared/base/errors.ts'
 import type { DirectoryEntry } from '../../../../src/shared/compose/files.ts'
 import { loadComposeFiles } from '../../../../src/shared/compose/load.ts'
@@ -95,7 +95,7 @@ const stored = fc.record({
   filledVolumes: fc.uniqueArray(volumeName, { maxLength: 2 }),
 })
 
-test('no running spec makes the client send an ignored file', () => {
+test('no running spec makes the client send an ignored file', async () => {
   const numRuns = SEED === undefined ? 200 : 3_000
   let accepted = 0
   const property = fc.property(project, stored, (written, state) => {
@@ -104,7 +104,7 @@ test('no running spec makes the client send an ignored file', () => {
     if (sent !== undefined) accepted += 1
     assert.deepEqual(sent?.filter((file) => !intended.includes(file)) ?? [], [])
   })
-  fc.assert(property, { numRuns, seed: Number(SEED ?? 1) })
+  await fc.assert(property, { numRuns, seed: Number(SEED ?? 1) })
   // A client that refused everything would pass too.
   assert.ok(accepted > numRuns / 3, `only ${accepted} projects were accepted`)
 })

@@ -1,7 +1,7 @@
 /** Who loses a process when a node's memory runs out. Sizes are in MiB, and times in seconds. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import {
   addReading,
   chooseProcess,
@@ -201,10 +201,10 @@ test('the scores point at an additional task that will not fit before it has use
   assert.equal(blame({ db, 'api.1': until(5, steady(10)), 'api.2': starting }, 120), undefined)
 })
 
-test('steady services survive a neighbour that grows by a fifth of the node, at any size and speed', () => {
+test('steady services survive a neighbour that grows by a fifth of the node, at any size and speed', async () => {
   const mib = fc.integer({ min: 1, max: 1_000 })
   const growth = fc.integer({ min: NODE_MIB / 5, max: NODE_MIB })
-  fc.assert(
+  await fc.assert(
     fc.property(
       fc.array(mib, { maxLength: 4 }),
       mib,
@@ -219,9 +219,9 @@ test('steady services survive a neighbour that grows by a fifth of the node, at 
   )
 })
 
-test('no service is chosen while another one has grown more', () => {
+test('no service is chosen while another one has grown more', async () => {
   const service = fc.record({ from: fc.integer({ min: 1, max: 400 }), by: fc.integer({ min: 0, max: 200 }) })
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(service, { minLength: 2, maxLength: 4 }), (services) => {
       const tasks = Object.fromEntries(services.map(({ from, by }, index) => [index, rising(from, from + by, 5)]))
       const victim = chooseVictim(...observe(tasks, MINUTE), toRoom(1))

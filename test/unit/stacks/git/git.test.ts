@@ -6,7 +6,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { GitBranch, GitSource } from '../../../../proto/gen/objects.ts'
 import { hasCode } from '../../../../src/shared/base/errors.ts'
 import { PreviewHosts } from '../../../../src/stacks/git/project/hosts.ts'
@@ -64,7 +64,7 @@ test('a route of a preview keeps the port that the service no longer publishes',
   assert.equal(labels['traefik.http.services.web.loadbalancer.server.port'], '3000')
 })
 
-test('whatever its rule, a preview gets only requests for its own hosts', () => {
+test('whatever its rule, a preview gets only requests for its own hosts', async () => {
   const matcher = fc.constantFrom('Host', 'host', 'HostRegexp', 'HostHeader', 'Path', 'PathPrefix', 'Method')
   const value = fc.constantFrom(
     '`shop.com`',
@@ -96,7 +96,7 @@ test('whatever its rule, a preview gets only requests for its own hosts', () => 
       if (!hasCode(error, 'compose-file')) throw error
     }
   })
-  fc.assert(property, { numRuns: 1_000 })
+  await fc.assert(property, { numRuns: 1_000 })
   assert(accepted > 50)
 })
 

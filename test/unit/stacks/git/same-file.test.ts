@@ -6,7 +6,7 @@ import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import type { StackSpecs } from '../../../../src/shared/api-types/releases.ts'
 import { hasCode } from '../../../../src/shared/base/errors.ts'
 import { WORK_TREE, type PreviewOrder } from '../../../../src/stacks/git/project/contract.ts'
@@ -94,7 +94,7 @@ for (const preview of [undefined, PREVIEW]) {
       throw error
     }
     await fc.assert(
-      fc.asyncProperty(project, async (file) => {
+      fc.property(project, async (file) => {
         writeFileSync(join(directory, WORK_TREE, 'compose.yaml'), JSON.stringify(file))
         const first = await readServices([]).catch(skipRefused)
         assert.deepEqual(await readServices(first.map(({ Spec }) => Spec)), first)

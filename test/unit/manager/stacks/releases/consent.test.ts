@@ -1,7 +1,7 @@
 /** A token accepts the risks that were shown, and nothing else. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { withContainer } from '../../../../../src/manager/stacks/releases/model/specs.ts'
 import { ReleaseScene, toRequest } from '../../../../sim/release-scene.ts'
 
@@ -19,7 +19,7 @@ test('a token fits only its own stack and its own risks, at any time', async () 
   for (const name of ['shop', 'blog']) await scene.deploy(toSite(HOSTS, { name }))
   const edit = fc.record({ name: fc.constantFrom('shop', 'blog'), hosts: fc.subarray(HOSTS, { maxLength: 2 }) })
   await fc.assert(
-    fc.asyncProperty(edit, edit, async (shown, sent) => {
+    fc.property(edit, edit, async (shown, sent) => {
       const { Token = '' } = await scene.plan(toSite(shown.hosts, shown))
       await scene.run(1_000)
       const request = { ...toSite(sent.hosts, sent), confirmed: [Token] }

@@ -3,7 +3,7 @@
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { ControlService } from '../../../../../proto/gen/control.ts'
 import { StartRestoreRequest, type StartedRestore } from '../../../../../proto/gen/backup.ts'
 import {
@@ -522,7 +522,7 @@ const FAULTS: Readonly<Record<string, (scene: ReleaseScene) => Promise<unknown>>
 test('whatever interrupts a rollback with data, code and all volumes end at the same release, and the stack runs', async () => {
   const steps = fc.constantFrom('stage', 'stop', 'exchange', 'start')
   const faults = fc.constantFrom(...Object.keys(FAULTS))
-  const property = fc.asyncProperty(fc.nat(1_000), steps, fc.nat(500), faults, async (seed, step, delayMs, fault) => {
+  const property = fc.property(fc.nat(1_000), steps, fc.nat(500), faults, async (seed, step, delayMs, fault) => {
     const scene = await startShop({}, undefined, seed)
     await scene.deploy(version(2, { added: { image: 'app:2' } }))
     const release = await scene.begin(WITH_DATA)

@@ -4,7 +4,7 @@
  */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { UpdateOrder } from '../../../../../proto/gen/objects.ts'
 import { findReleaseCause } from '../../../../../src/shared/causes/releases.ts'
 import { ReleaseScene, toRequest, type ServiceSketch } from '../../../../sim/release-scene.ts'
@@ -87,7 +87,7 @@ function check(
   run: (site: Site, value: number) => Promise<string>,
 ) {
   return fc.assert(
-    fc.asyncProperty(from, fc.integer(range), async (site, value) => assert.match(await run(site, value), outcome)),
+    fc.property(from, fc.integer(range), async (site, value) => assert.match(await run(site, value), outcome)),
     OPTIONS,
   )
 }

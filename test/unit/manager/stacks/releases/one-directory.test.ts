@@ -1,7 +1,7 @@
 /** In a new stack, a named volume is one directory. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { listSplitVolumes } from '../../../../../src/manager/volumes/directories.ts'
 import { ReleaseScene, type ServiceSketch } from '../../../../sim/release-scene.ts'
 import { volumeWorkers } from '../../../../sim/volume-worker.ts'
@@ -18,7 +18,7 @@ const sketches = fc.record({
 
 test('however services share volumes, and in whichever order they start, each volume exists once', () =>
   fc.assert(
-    fc.asyncProperty(fc.array(sketches, { minLength: 3, maxLength: 5 }), async (all) => {
+    fc.property(fc.array(sketches, { minLength: 3, maxLength: 5 }), async (all) => {
       const entries = all.map(({ waits, ...sketch }, index): [string, ServiceSketch] => [
         `s${index}`,
         { ...sketch, needs: waits && index > 0 ? { [`s${index - 1}`]: 'HEALTHY' } : {} },

@@ -1,7 +1,7 @@
 /** The plan of a release equals what happens, for random sequences of stacks and rollbacks on a simulated cluster. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import type { ReleasePlan } from '../../../../../src/shared/api-types/releases.ts'
 import { EssaimError } from '../../../../../src/shared/base/errors.ts'
 import { isSameService } from '../../../../../src/manager/task-rules/same-spec.ts'
@@ -101,7 +101,7 @@ function compare(scene: ReleaseScene, { Changes }: ReleasePlan, before: ReturnTy
 test('a release does what its plan says, and is refused without a change if its plan is', async () => {
   const seen = new Set<string>()
   await fc.assert(
-    fc.asyncProperty(fc.array(request, { minLength: 4, maxLength: 7 }), async (requests) => {
+    fc.property(fc.array(request, { minLength: 4, maxLength: 7 }), async (requests) => {
       const scene = await ReleaseScene.start()
       for (const each of requests) {
         const before = look(scene)

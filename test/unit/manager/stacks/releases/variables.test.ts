@@ -1,7 +1,7 @@
 /** Compose projects go the whole way to the leader, which gives them other values of their variables. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { containerOf } from '../../../../../src/manager/facts/service-state.ts'
 import { withContainer } from '../../../../../src/manager/stacks/releases/model/specs.ts'
 import { findRunningContent, readRecord } from '../../../../../src/manager/stacks/releases/model/variable-record.ts'
@@ -63,7 +63,7 @@ const RUNS = { seed: Number(process.env['SEED'] ?? 1), numRuns: process.env['SEE
 
 test('applying variables gives the same services as a deployment with them, and both can be undone', async () => {
   let applied = 0
-  const property = fc.asyncProperty(project, stored, stored, async (files, first, second) => {
+  const property = fc.property(project, stored, stored, async (files, first, second) => {
     const team = await Team.start()
     await team.setVariables('admin', first)
     const { Number: number } = await deploy(team, files)
@@ -103,7 +103,7 @@ test("undoing removes a variable with the shell's value, if an env file had anot
 })
 
 test('a client without the untracked env files changes no service, and leaves them to their owner', async () => {
-  const property = fc.asyncProperty(project, stored, async (owner, values) => {
+  const property = fc.property(project, stored, async (owner, values) => {
     const team = await Team.start()
     await team.setVariables('admin', values)
     await deploy(team, owner)
@@ -144,7 +144,7 @@ test('storing the values of local files changes no service, and leaves none of t
       [request.Services, request.Secrets, {}],
     )
   })
-  fc.assert(property, { ...RUNS, numRuns: RUNS.numRuns * 3 })
+  await fc.assert(property, { ...RUNS, numRuns: RUNS.numRuns * 3 })
 })
 
 test('once a stack has variables, a new or changed value from a local file needs consent', async () => {
