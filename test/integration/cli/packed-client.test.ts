@@ -83,7 +83,7 @@ test('the package has only the client and the page, and names the version of Nod
   assert.equal(required, null)
   assert.match((await essaim('--help')).output, /Swarm Commands/)
   write('old.cjs', 'Object.defineProperty(process.versions, "node", { value: "22.1.0" })')
-  assert.match((await essaim('ps', ['--require', './old.cjs'])).output, /^essaim needs Node\.js 24 or later/)
+  assert.match((await essaim('ps', ['--require', './old.cjs'])).output, /^essaim needs Node\.js 26 or later/)
 })
 
 test('a build context has slashes, long names and no ignored file, whatever the line ends', async () => {
