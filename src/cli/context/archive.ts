@@ -22,12 +22,12 @@ export function packContext(meta: ContextMeta, tls: TlsMaterial): Promise<Buffer
 export function unpackContext(archive: Buffer): { readonly meta: ContextMeta; readonly tls: TlsMaterial } {
   if (archive.length > MAX_ARCHIVE_BYTES)
     throw invalidArgument('context-archive', 'cannot import context: the archive is too large')
+  const files = readFiles(archive)
+  const keys = [...files].flatMap(([path, content]) => {
+    const name = /^tls\/docker\/(\w[\w.-]*)$/.exec(path)?.[1]
+    return name === undefined ? [] : [[name, content] as const]
+  })
   try {
-    const files = readFiles(archive)
-    const keys = [...files].flatMap(([path, content]) => {
-      const name = /^tls\/docker\/(\w[\w.-]*)$/.exec(path)?.[1]
-      return name === undefined ? [] : [[name, content] as const]
-    })
     const meta = JSON.parse(files.get('meta.json')?.toString() ?? '') as ContextMeta
     return { meta, tls: Object.fromEntries(keys) }
   } catch (error) {
@@ -37,8 +37,13 @@ export function unpackContext(archive: Buffer): { readonly meta: ContextMeta; re
 
 function readFiles(archive: Buffer): ReadonlyMap<string, Buffer> {
   const files = new Map<string, Buffer>()
-  for (const entry of entriesSync(archive)) {
-    if (entry.type === 'File' && entry.size <= MAX_ARCHIVE_BYTES) files.set(entry.path, Buffer.from(entry.bytes()))
+  try {
+    // Without `strict`, a truncated archive would yield a part of a key.
+    for (const entry of entriesSync(archive, { strict: true })) {
+      if (entry.type === 'File' && entry.size <= MAX_ARCHIVE_BYTES) files.set(entry.path, Buffer.from(entry.bytes()))
+    }
+  } catch (cause) {
+    throw invalidArgument('context-archive', 'invalid context: the file is not a complete tar archive', { cause })
   }
   return files
 }

@@ -5,8 +5,8 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import type { Cli, CommandSpec } from '../../../src/cli/command.ts'
 import groups from '../../../src/cli/commands/context.ts'
-import { unpackContext } from '../../../src/cli/context/archive.ts'
-import { readTls, writeContext } from '../../../src/cli/context/store.ts'
+import { packContext, unpackContext } from '../../../src/cli/context/archive.ts'
+import { readTls, writeContext, type ContextMeta } from '../../../src/cli/context/store.ts'
 
 const update = groups[0]!.commands.find(({ name }) => name === 'update') as CommandSpec
 const filesOf = (owner: string) =>
@@ -30,3 +30,9 @@ for (const [docker, expected] of [
     const saved = /import NAME "(.*)"/.exec(printed)?.[1]
     assert.deepEqual(saved === undefined ? expected : unpackContext(readFileSync(saved)).tls, filesOf('prod'))
   })
+
+test('an archive that ends inside a key is refused', async () => {
+  const archive = await packContext({ Name: 'prod' } as ContextMeta, { 'key.pem': Buffer.from('secret key') })
+  const truncated = archive.subarray(0, archive.indexOf('secret key') + 'secret'.length)
+  assert.throws(() => unpackContext(truncated), /not a complete tar archive/)
+})
