@@ -140,11 +140,12 @@ test('a read goes on with another manager, and a change that may have arrived is
 test('a command for one machine never reaches another, and no command reaches another cluster', async () => {
   const down = await startManager(dies)
   const other = await startManager(respondEmpty)
+  const foreign = await startManager(respondEmpty, { 'Essaim-Cluster': 'b' })
+  // Only now, because a later server could get the same port.
   down.server.close()
   useContext(down.url, [other.url])
   for (const line of ['swarm leave --force', 'volume rm data', 'node demote self', 'exec db ls'])
     assert.match((await essaim(line)).output, /acts on one machine/, line)
-  const foreign = await startManager(respondEmpty, { 'Essaim-Cluster': 'b' })
   useContext(down.url, [foreign.url])
   assert.match((await essaim('secret rm pin')).output, /other managers cannot be reached/)
   assert.deepEqual([other.calls, foreign.calls], [[], []])
