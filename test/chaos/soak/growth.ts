@@ -1,5 +1,7 @@
 /** Measures what each machine holds while it grows old, and checks that it levels off. */
 import assert from 'node:assert/strict'
+import { readdirSync } from 'node:fs'
+import { basename, join } from 'node:path'
 import { runCommand } from '../../kit/cluster.ts'
 import { usageOf } from '../leaks.ts'
 import { DAEMON, MANAGER, type Machine } from '../machine.ts'
@@ -33,14 +35,34 @@ async function measureDisk(machine: Machine, flag: string, excluded: readonly st
   return Number.parseInt(stdout)
 }
 
+/** Returns the kilobytes of each entry of the data root, except for images and the application's data. */
+async function measureEntries({ files }: Machine): Promise<ReadonlyMap<string, number>> {
+  const names = readdirSync(files).filter((name) => ![...APPLICATION_DATA, ...IMAGES].includes(name))
+  const paths = names.map((name) => join(files, name))
+  const { stdout } = await runCommand('du', ['--summarize', '--one-file-system', '-k', ...paths])
+  const lines = stdout.matchAll(/^(\d+)\t(.+)$/gm)
+  return new Map(lines.map(([, kilobytes, path = '']) => [basename(path), Number(kilobytes)]))
+}
+
 function median(values: readonly number[]): number {
   const middle = values.toSorted((a, b) => a - b)[values.length >> 1]
   assert(middle !== undefined, 'the run was too short to measure its growth')
   return middle
 }
 
+/** The medians of the first, the middle and the last third of a run. */
+type Thirds = readonly [number, number, number]
+
+function toThirds(values: readonly number[]): Thirds {
+  const length = values.length / 3
+  const third = (index: number): number => median(values.slice(index * length, (index + 1) * length))
+  return [third(0), third(1), third(2)]
+}
+
 export class Growth {
   readonly #samples: Map<Machine, Sample[]>
+  /** Samples of the elder's data root. They show which part of Essaim makes its disk grow. */
+  readonly #entrySamples: ReadonlyMap<string, number>[] = []
   readonly #elder: Machine
   /** The pids of the elder's essaimd and manager at the first sample. */
   #elderPids: readonly number[] | undefined
@@ -74,12 +96,21 @@ export class Growth {
         'disk without images, MB': await measureDisk(machine, '-m', [...APPLICATION_DATA, ...IMAGES]),
       })
     }
+    this.#entrySamples.push(await measureEntries(this.#elder))
     return `${this.#elder.name} holds ${JSON.stringify(this.#samples.get(this.#elder)?.at(-1))}`
   }
 
-  /** Returns a line for each machine and figure, with its medians in the three thirds of the run. */
+  /** Returns a line for each machine and figure, and for each entry of the elder's data root, with its `Thirds`. */
   report(): readonly string[] {
-    return this.#listTrends().map(({ machine, figure, thirds }) => `${machine.name}: ${figure}: ${thirds.join(', ')}`)
+    const figures = this.#listTrends().map(
+      ({ machine, figure, thirds }) => `${machine.name}: ${figure}: ${thirds.join(', ')}`,
+    )
+    const names = new Set(this.#entrySamples.flatMap((sample) => [...sample.keys()]))
+    const entries = [...names].map((name) => {
+      const thirds = toThirds(this.#entrySamples.map((sample) => sample.get(name) ?? 0))
+      return `${this.#elder.name}: ${name}, kB: ${thirds.join(', ')}`
+    })
+    return [...figures, ...entries]
   }
 
   /**
@@ -95,13 +126,11 @@ export class Growth {
     assert(growing.length === 0, `${this.#elder.name} still grows: ${growing.map(({ figure }) => figure).join('; ')}`)
   }
 
-  #listTrends(): readonly { machine: Machine; figure: Figure; thirds: readonly [number, number, number] }[] {
+  #listTrends(): readonly { machine: Machine; figure: Figure; thirds: Thirds }[] {
     return [...this.#samples].flatMap(([machine, samples]) =>
       (Object.keys(FIGURES) as Figure[]).map((figure) => {
-        const values = samples.map((sample) => sample[figure])
-        const length = values.length / 3
-        const third = (index: number): number => median(values.slice(index * length, (index + 1) * length))
-        return { machine, figure, thirds: [third(0), third(1), third(2)] as const }
+        const thirds = toThirds(samples.map((sample) => sample[figure]))
+        return { machine, figure, thirds }
       }),
     )
   }
