@@ -39,7 +39,9 @@ export async function importSlowServer(hosts: readonly TestHost[], image: string
   using directory = mkdtempDisposableSync(join(tmpdir(), 'slow-server-'))
   const root = join(directory.path, 'root')
   const libraries = execFileSync('ldd', [HAPROXY], { encoding: 'utf8' }).match(/\/\S+/g) ?? []
-  for (const path of [HAPROXY, '/bin/busybox', ...libraries]) cpSync(realpathSync(path), join(root, path))
+  // Without its cache, the loader misses libraries outside the standard directories, such as those of a newer GCC.
+  for (const path of [HAPROXY, '/bin/busybox', '/etc/ld.so.cache', ...libraries])
+    cpSync(realpathSync(path), join(root, path))
   for (const [name, text] of Object.entries(FILES)) writeFileSync(join(root, name), text)
   const archive = join(directory.path, 'root.tar')
   execFileSync('tar', ['-C', root, '-cf', archive, '.'])
