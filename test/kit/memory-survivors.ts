@@ -83,6 +83,18 @@ export function testWhoSurvives(engine: ContainerEngine): void {
     return (await stateOf(name)).Error
   }
 
+  test('a new task that fills the node between two checks ends as one that does not fit', async () => {
+    await startTask(engine, 'sudden', `${UNTIL_TRIGGERED}; exec busybox dd if=/dev/zero of=/dev/null bs=600M`)
+    const { Pid } = await stateOf('sudden')
+    // The engine runs on this thread, so it cannot check the memory until the kernel has killed the task.
+    const triggerAndWait = `echo >/proc/${Pid}/root/go; while [ -e /proc/${Pid} ]; do sleep 0.05; done`
+    execFileSync('sh', ['-c', triggerAndWait], { timeout: 60_000 })
+    assert.match(await untilEnded('sudden'), /while it was starting/)
+    const { memoryKill } = await engine.inspectBriefly('sudden')
+    assert.equal(memoryKill?.reason, 'arrived')
+    assert.ok(memoryKill.usedBytes > 200 * MIB, 'the scheduler must learn how large it has become')
+  })
+
   test('a burst in a child process costs only that process, after the preview', async () => {
     await startTask(engine, 'database', holding(220))
     await startTask(engine, 'preview', holding(10), { confinement: 'preview' })

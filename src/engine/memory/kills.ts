@@ -19,18 +19,25 @@ const EFFECT_MS = 5_000
 /** The problem must outlast the delay of alerts. */
 const SHOWN_MS = 10 * 60_000
 
+interface MemoryKillsComponents {
+  /** Sends SIGKILL, without waiting for other operations on the container. */
+  killContainer(container: Container): void
+  /** Returns the rule's verdict on a container without blame, in which the kernel has just killed a process. */
+  findMissedVictim(watched: WatchedContainer): Victim | undefined
+}
+
 export class MemoryKills {
   /** Set by the cluster. Otherwise only the kernel kills, and no score is changed. */
   isAllowed = false
   readonly #context: EngineContext
-  readonly #killContainer: (container: Container) => void
+  readonly #components: MemoryKillsComponents
   /** The last kill of each service, by its id. */
   readonly #recent = new Map<string, { readonly atMs: number; readonly strain: ContainerStrain }>()
   #pausedUntilMs = 0
 
-  constructor(context: EngineContext, killContainer: (container: Container) => void) {
+  constructor(context: EngineContext, components: MemoryKillsComponents) {
     this.#context = context
-    this.#killContainer = killContainer
+    this.#components = components
   }
 
   /** Kills the chosen process of a container, or a whole build or preview. Does nothing just after another kill. */
@@ -38,7 +45,7 @@ export class MemoryKills {
     if (this.#nowMs() < this.#pausedUntilMs) return
     const chosen = watched.blame?.process
     if (chosen) unlessErrno(['ESRCH'], () => process.kill(chosen.pid, 'SIGKILL'))
-    else this.#killContainer(watched.container)
+    else this.#components.killContainer(watched.container)
     this.#record(watched, victim, chosen?.name ?? '', 1)
   }
 
@@ -50,8 +57,9 @@ export class MemoryKills {
     const user = watched.toUser()
     const expendable =
       user.isExpendable && this.isAllowed ? ({ user, reason: 'expendable', grownBytes: 0 } as const) : undefined
-    if (expendable) this.#killContainer(watched.container)
-    this.#record(watched, victim ?? expendable, chosen && isDying(chosen) ? chosen.name : '', count)
+    if (expendable) this.#components.killContainer(watched.container)
+    const verdict = victim ?? expendable ?? (this.isAllowed ? this.#components.findMissedVictim(watched) : undefined)
+    this.#record(watched, verdict, chosen && isDying(chosen) ? chosen.name : '', count)
   }
 
   #record(watched: WatchedContainer, victim: Victim | undefined, processName: string, count: number): void {
@@ -62,7 +70,7 @@ export class MemoryKills {
     watched.noteKill({ ...kill, atMs })
     // The blame can last for hours. The kill of a runaway process has ended its shortage, so the count starts again.
     if (blame) blame.kills = (blame.process?.bytes ?? 0) < kill.grownBytes * SMALL_SHARE ? blame.kills + count : 0
-    if (blame && blame.kills > MAX_KILLS) this.#killContainer(container)
+    if (blame && blame.kills > MAX_KILLS) this.#components.killContainer(container)
     this.#context.options.logger.warn(
       { container: container.facts.name, ...kill },
       'a process is killed for lack of memory',

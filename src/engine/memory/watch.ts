@@ -16,7 +16,7 @@ import {
   isOomImminent,
   recordServices,
 } from '../../shared/memory/index.ts'
-import { EXPENDABLE_SCORE, type MemoryRoom, type ServiceHistories } from '../../shared/memory/index.ts'
+import { EXPENDABLE_SCORE, type MemoryRoom, type ServiceHistories, type Victim } from '../../shared/memory/index.ts'
 import type { Container } from '../container.ts'
 import { parentCgroup, type EngineContext } from '../context.ts'
 import type { ContainerStrain } from '../contract.ts'
@@ -60,7 +60,10 @@ export class MemoryWatch {
   /** @param killContainer sends SIGKILL, without waiting for other operations on the container */
   constructor(context: EngineContext, killContainer: (container: Container) => void) {
     this.#context = context
-    this.#kills = new MemoryKills(context, killContainer)
+    this.#kills = new MemoryKills(context, {
+      killContainer,
+      findMissedVictim: (killed) => this.#findMissedVictim(killed),
+    })
     this.#recordedAtMs = this.#nowMs()
   }
 
@@ -218,6 +221,23 @@ export class MemoryWatch {
     const victim = this.#kills.isAllowed ? chooseVictim(users, this.#services, room, vanishingBytes) : undefined
     const chosen = victim && this.#watched.get(victim.user.id)
     if (chosen) this.#kills.maybeKill(chosen, victim)
+  }
+
+  /**
+   * A new task without an estimate can fill the node between two checks. It must end as if a check had seen it, or it
+   * would restart on a node that is too small. So this applies the rule to the moment of the kernel's kill.
+   */
+  #findMissedVictim(killed: WatchedContainer): Victim | undefined {
+    // The peak of an older run says nothing about that moment.
+    if (killed.history.isSettled) return undefined
+    killed.completePeak()
+    const others = [...this.#watched.values()].filter((watched) => watched !== killed)
+    for (const watched of others) watched.refresh(0)
+    this.#recordServices()
+    const atPeak = { ...killed.toUser(), history: { ...killed.history, usedBytes: killed.peakBytes } }
+    const users = [atPeak, ...others.map((watched) => watched.toUser())]
+    const culprit = findCulprit(users, this.#services, { ...this.#readRoom(), freeBytes: 0 })
+    return culprit?.user.id === atPeak.id && culprit.reason === 'arrived' ? culprit : undefined
   }
 
   #recordServices(): void {
