@@ -107,7 +107,7 @@ async function describeContainer(engine: ContainerEngine, id: string): Promise<C
     return { isRunning: State.Running, escapesFence }
   } catch (error) {
     if (hasClass(error, 'not-found')) return undefined
-    // Assume the worst of this container. An error would keep the fences of all others from being renewed.
+    // Its settings are unknown, so assume the worst.
     if (hasCode(error, 'record-quarantined')) return { isRunning: engine.hasUnknownRun(), escapesFence: true }
     throw error
   }

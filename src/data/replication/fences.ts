@@ -3,7 +3,7 @@
  * the volume's containers.
  */
 import { Bulkhead } from '../../shared/base/bulkhead.ts'
-import { failedPrecondition, messageOf } from '../../shared/base/errors.ts'
+import { failedPrecondition, isSystemError, messageOf } from '../../shared/base/errors.ts'
 import { newLocalId } from '../../shared/base/ids.ts'
 import { SerialQueue } from '../../shared/base/lifecycle.ts'
 import type { FenceChange } from '../../overlay/contract.ts'
@@ -39,6 +39,15 @@ interface DesiredFence {
   deadlineMs: number
   /** The smallest extension of the deadline that is worth updating the kernel for. */
   stepMs: number
+}
+
+/** An owned volume, as it was at the start of a pass. */
+interface FencedVolume extends DesiredFence {
+  readonly holding: HeldVolume
+  /** The ids of its containers. */
+  readonly referrers: readonly string[]
+  /** The version of the record that `deadlineMs` follows from. */
+  readonly version: number
 }
 
 export class Fences {
@@ -101,40 +110,45 @@ export class Fences {
         desired.set(id, { deadlineMs: -Infinity, stepMs: 0 })
       return []
     })
-    pass.end()
     for (const { referrers, deadlineMs, stepMs } of volumes)
       for (const id of referrers)
         if (deadlineMs <= (desired.get(id)?.deadlineMs ?? Infinity)) desired.set(id, { deadlineMs, stepMs })
-    const unfenced = await this.#findUnfenced(desired)
     const connected = new Map([...desired].filter(([id]) => this.#components.plane.sandbox(id) !== undefined))
     for (const id of this.#fences.keys()) if (!connected.has(id)) this.#fences.delete(id)
     await this.#apply(connected)
-    for (const { holding, member, referrers, version, deadlineMs } of volumes) {
-      const escapes = member.owesAcknowledgement && referrers.some((id) => unfenced.has(id))
-      const fences = referrers.flatMap((id) => this.#fences.get(id) ?? [])
-      holding.fenceProblem = escapes ? ESCAPES_FENCE : (fences.find(({ refusal }) => refusal)?.refusal ?? '')
-      if (!escapes && fences.every(({ untilMs }) => untilMs <= deadlineMs)) member.markEnforced(version)
-    }
+    for (const volume of volumes)
+      await this.#verify(volume).catch((error: unknown) => {
+        if (isSystemError(error)) throw error
+        pass.fail(toFaultObject(volume.holding), error)
+      })
+    pass.end()
   }
 
   /** Returns nothing if the node lacks the volume's data. */
-  #describe(holding: HeldVolume) {
+  #describe(holding: HeldVolume): readonly FencedVolume[] {
     const { member } = holding
     const referrers = this.#holdings.findData(holding)?.referrers
     if (referrers === undefined) return []
     const stepMs = renewalPeriodMs(member.record.terms?.leaseMs ?? 0) / 2
-    return [{ holding, member, referrers, stepMs, version: member.record.version, deadlineMs: member.deadlineMs() }]
+    return [{ holding, referrers, stepMs, version: member.record.version, deadlineMs: member.deadlineMs() }]
   }
 
-  /** Returns the running containers that cannot be fenced. They were started before their volume needed a lease. */
-  async #findUnfenced(desired: ReadonlyMap<string, DesiredFence>): Promise<ReadonlySet<string>> {
-    const unfenced = new Set<string>()
-    if (!this.#holdings.owned().some(({ member }) => member.owesAcknowledgement)) return unfenced
-    for (const id of desired.keys()) {
+  /** Marks the volume's version as enforced if the kernel stops all its containers in time. Otherwise says why not. */
+  async #verify({ holding, referrers, version, deadlineMs }: FencedVolume): Promise<void> {
+    const { member } = holding
+    const escapes = member.owesAcknowledgement && (await this.#hasUnfenced(referrers))
+    const fences = referrers.flatMap((id) => this.#fences.get(id) ?? [])
+    holding.fenceProblem = escapes ? ESCAPES_FENCE : (fences.find(({ refusal }) => refusal)?.refusal ?? '')
+    if (!escapes && fences.every(({ untilMs }) => untilMs <= deadlineMs)) member.markEnforced(version)
+  }
+
+  /** Returns whether a running container cannot be fenced. It was started before its volume needed a lease. */
+  async #hasUnfenced(containerIds: readonly string[]): Promise<boolean> {
+    for (const id of containerIds) {
       const facts = await this.#components.describeContainer(id)
-      if (facts?.isRunning === true && facts.escapesFence) unfenced.add(id)
+      if (facts?.isRunning === true && facts.escapesFence) return true
     }
-    return unfenced
+    return false
   }
 
   async #apply(desired: ReadonlyMap<string, DesiredFence>): Promise<void> {

@@ -49,7 +49,7 @@ function createOwner(context: TestContext) {
   } as unknown as ReplicationComponents
   const holdings = new Holdings(components, { nodeId: 'a', file: join(directory, 'state') })
   const bad = holdings.join(toRenewal('bad'), record, false)
-  holdings.join(toRenewal('good'), record, false)
+  const good = holdings.join(toRenewal('good'), record, false)
   const fences = new Fences(components, holdings)
   const parts = { holdings, fences, probe: { unwritableMs: 0 }, onResponse: () => undefined }
   const leases = new Leases(components, parts as unknown as LeaseParts)
@@ -61,7 +61,7 @@ function createOwner(context: TestContext) {
     return [...extended].sort()
   }
   const listFailed = () => [...new Set(basics.faults.list().map(({ object }) => object?.id))]
-  return { bad, fences, leases, asked, renew, listFailed }
+  return { components, bad, good, fences, leases, asked, renew, listFailed }
 }
 
 const throwBug = (): never => assert.fail('injected error')
@@ -94,4 +94,17 @@ test('if the fence of a volume cannot be planned, no container of it is served o
   await assert.rejects(fences.admit('bad', [bad]))
   broken.mock.restore()
   assert.deepEqual([await renew(), listFailed()], [['bad', 'both', 'good'], []])
+})
+
+test('a container that cannot be inspected delays only the acknowledgement of its own volume', async (context) => {
+  using _ = expectFaults()
+  const { components, bad, good, renew, listFailed } = createOwner(context)
+  const marks = [bad, good].map(({ member }) => context.mock.method(member, 'markEnforced'))
+  const listEnforced = (): boolean[] => marks.map(({ mock }) => mock.callCount() > 0)
+  const broken = context.mock.method(components, 'describeContainer', async (id: string) =>
+    id === 'bad' ? throwBug() : { isRunning: true, escapesFence: false },
+  )
+  assert.deepEqual([await renew(), listEnforced(), listFailed()], [['bad', 'both', 'good'], [false, true], ['bad']])
+  broken.mock.restore()
+  assert.deepEqual([await renew(), listEnforced(), listFailed()], [['bad', 'both', 'good'], [true, true], []])
 })
