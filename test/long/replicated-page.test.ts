@@ -48,7 +48,7 @@ test('the guide to replicated volumes works when the leader fails together with 
   await sql('db', 'insert into orders values (2)')
   await node1.host.kill()
   await taskSays(node3, 'db', /failed over/)
-  const [show = '', rescue = '', ...cleanUp] = commands('After a failover')
+  const [show = '', rescue = '', removeService = '', removeVolume = ''] = commands('After a failover')
   assert.match(
     await shell.run(show),
     /node\d "volume db: failed over from node1 to node\d: up to \d+ s of changes may be lost/,
@@ -63,5 +63,6 @@ test('the guide to replicated volumes works when the leader fails together with 
   )
   await shell.run(`LOST=${lost}; ${rescue}`)
   assert.equal(await sql('rescue', 'select count(*) from orders'), '2')
-  await shell.run(`LOST=${lost}; ${cleanUp.join('\n')}`)
+  await shell.run(removeService)
+  await eventually('the removal of the kept volume', () => shell.run(`LOST=${lost}; ${removeVolume}`))
 })

@@ -162,7 +162,10 @@ function formatUser(view: ReadView, volume: Volume, force: boolean): string | un
     const command = `essaim volume rm --force ${toVolumeReference(view, volume)}`
     return `service ${service.spec?.annotations?.name ?? ''}; to give its data up, ${task ? 'scale it to 0 and ' : ''}run "${command}"`
   }
-  if (task) return `task ${task.annotations?.name ?? task.id}`
+  if (task) {
+    const advice = task.desiredState > TaskState.RUNNING ? ', which is still stopping; try again when it has ended' : ''
+    return `task ${task.annotations?.name ?? task.id}${advice}`
+  }
   return volume.hasContainers ? 'a container' : undefined
 }
 

@@ -52,6 +52,15 @@ for (const [which, world, plain, forced] of REMOVALS)
     assert.deepEqual([await remove(world, false), await remove(world, true)], [plain, forced])
   })
 
+test('a refusal says if the task that uses the volume is about to end', async () => {
+  const refuse = async (desiredState: TaskState): Promise<unknown> => {
+    const store = await storeWith({ volumes: [data()], tasks: [{ ...taskIn(TaskState.RUNNING), desiredState }] })
+    return await store.update((view) => removeVolume(view, view.get('volume', 'data@a')!, false))
+  }
+  await assert.rejects(refuse(TaskState.REMOVE), /in use by task \S+, which is still stopping; try again/)
+  await assert.rejects(refuse(TaskState.RUNNING), /in use by task \S+$/)
+})
+
 for (const [which, lost, isForgotten] of [
   ['a missing volume that a slot waits for', data({ missing: true }), false],
   ['a missing volume without claims', volume('data@a', {}, { missing: true }), true],
