@@ -53,9 +53,9 @@ for (const [which, world, plain, forced] of REMOVALS)
   })
 
 test('a refusal says if the task that uses the volume is about to end', async () => {
-  const refuse = async (desiredState: TaskState): Promise<unknown> => {
+  const refuse = async (desiredState: TaskState): Promise<void> => {
     const store = await storeWith({ volumes: [data()], tasks: [{ ...taskIn(TaskState.RUNNING), desiredState }] })
-    return await store.update((view) => removeVolume(view, view.get('volume', 'data@a')!, false))
+    await store.update((view) => removeVolume(view, view.get('volume', 'data@a')!, false))
   }
   await assert.rejects(refuse(TaskState.REMOVE), /in use by task \S+, which is still stopping; try again/)
   await assert.rejects(refuse(TaskState.RUNNING), /in use by task \S+$/)
