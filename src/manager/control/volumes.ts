@@ -163,7 +163,8 @@ function formatUser(view: ReadView, volume: Volume, force: boolean): string | un
     return `service ${service.spec?.annotations?.name ?? ''}; to give its data up, ${task ? 'scale it to 0 and ' : ''}run "${command}"`
   }
   if (task) {
-    const advice = task.desiredState > TaskState.RUNNING ? ', which is still stopping; try again when it has ended' : ''
+    const isStopping = task.desiredState > TaskState.COMPLETE
+    const advice = isStopping ? ', which is still stopping; try again when it has ended' : ''
     return `task ${task.annotations?.name ?? task.id}${advice}`
   }
   return volume.hasContainers ? 'a container' : undefined

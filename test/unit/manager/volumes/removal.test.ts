@@ -59,6 +59,7 @@ test('a refusal says if the task that uses the volume is about to end', async ()
   }
   await assert.rejects(refuse(TaskState.REMOVE), /in use by task \S+, which is still stopping; try again/)
   await assert.rejects(refuse(TaskState.RUNNING), /in use by task \S+$/)
+  await assert.rejects(refuse(TaskState.COMPLETE), /in use by task \S+$/)
 })
 
 for (const [which, lost, isForgotten] of [
