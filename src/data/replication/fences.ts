@@ -118,8 +118,11 @@ export class Fences {
     await this.#apply(connected)
     for (const volume of volumes)
       await this.#verify(volume).catch((error: unknown) => {
-        if (isSystemError(error)) throw error
-        pass.fail(toFaultObject(volume.holding), error)
+        const { holding } = volume
+        // A failed system call is not a bug. The next renewal tries again.
+        if (isSystemError(error))
+          this.#components.logger.warn({ volume: holding.name, error: messageOf(error) }, 'cannot verify a fence')
+        else pass.fail(toFaultObject(holding), error)
       })
     pass.end()
   }

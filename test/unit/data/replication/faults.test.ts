@@ -96,15 +96,23 @@ test('if the fence of a volume cannot be planned, no container of it is served o
   assert.deepEqual([await renew(), listFailed()], [['bad', 'both', 'good'], []])
 })
 
-test('a container that cannot be inspected delays only the acknowledgement of its own volume', async (context) => {
-  using _ = expectFaults()
-  const { components, bad, good, renew, listFailed } = createOwner(context)
-  const marks = [bad, good].map(({ member }) => context.mock.method(member, 'markEnforced'))
-  const listEnforced = (): boolean[] => marks.map(({ mock }) => mock.callCount() > 0)
-  const broken = context.mock.method(components, 'describeContainer', async (id: string) =>
-    id === 'bad' ? throwBug() : { isRunning: true, escapesFence: false },
-  )
-  assert.deepEqual([await renew(), listEnforced(), listFailed()], [['bad', 'both', 'good'], [false, true], ['bad']])
-  broken.mock.restore()
-  assert.deepEqual([await renew(), listEnforced(), listFailed()], [['bad', 'both', 'good'], [true, true], []])
-})
+const throwSystemError = (): never => {
+  throw Object.assign(new Error('EIO: i/o error, read'), { code: 'EIO', syscall: 'read' })
+}
+
+for (const [cause, fail, faults] of [
+  ['a bug', throwBug, ['bad']],
+  ['a failed system call', throwSystemError, []],
+] as const)
+  test(`${cause} in the inspection of a container delays only the acknowledgement of its volume`, async (context) => {
+    using _ = expectFaults()
+    const { components, bad, good, renew, listFailed } = createOwner(context)
+    const marks = [bad, good].map(({ member }) => context.mock.method(member, 'markEnforced'))
+    const listEnforced = (): boolean[] => marks.map(({ mock }) => mock.callCount() > 0)
+    const broken = context.mock.method(components, 'describeContainer', async (id: string) =>
+      id === 'bad' ? fail() : { isRunning: true, escapesFence: false },
+    )
+    assert.deepEqual([await renew(), listEnforced(), listFailed()], [['bad', 'both', 'good'], [false, true], faults])
+    broken.mock.restore()
+    assert.deepEqual([await renew(), listEnforced(), listFailed()], [['bad', 'both', 'good'], [true, true], []])
+  })
