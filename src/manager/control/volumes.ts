@@ -134,7 +134,9 @@ export function removeVolume(view: WriteView, volume: Volume, force: boolean): v
     return
   }
   const user = formatUser(view, volume, force)
-  if (user !== undefined) throw conflict('volume-in-use', `volume ${name} on node ${hostname} is in use by ${user}`)
+  // A node that is down cannot report that a task or a container has ended, so waiting for them would not help.
+  if (user !== undefined && (isReachable || findNeedingService(view, volume)))
+    throw conflict('volume-in-use', `volume ${name} on node ${hostname} is in use by ${user}`)
   if (!isReachable)
     throw failedPrecondition(
       'node-down',

@@ -44,6 +44,13 @@ const REMOVALS: readonly (readonly [string, World, string, string])[] = [
   ['of a plain container', { volumes: [data({ hasContainers: true })] }, 'volume-in-use', 'volume-in-use'],
   ['that is moving', { volumes: [data({ operation: { id: 'move', nodeId: 'b' } })] }, 'volume-busy', 'volume-busy'],
   ['on a node that is down', { nodes: A_IS_DOWN }, 'node-down', 'forgotten'],
+  [
+    'of a task that outlives its service on a node that is down',
+    { nodes: A_IS_DOWN, tasks: [taskIn(TaskState.RUNNING)] },
+    'node-down',
+    'forgotten',
+  ],
+  ['of a service on a node that is down', { nodes: A_IS_DOWN, services: [db] }, 'volume-in-use', 'forgotten'],
   ['whose data is missing', { services: [db], volumes: [data({ missing: true })] }, 'volume-in-use', 'forgotten'],
 ]
 
