@@ -64,5 +64,10 @@ test('the guide to replicated volumes works when the leader fails together with 
   await shell.run(`LOST=${lost}; ${rescue}`)
   assert.equal(await sql('rescue', 'select count(*) from orders'), '2')
   await shell.run(removeService)
-  await eventually('the removal of the kept volume', () => shell.run(`LOST=${lost}; ${removeVolume}`))
+  const removal = await eventually('the second database to stop', async () => {
+    const result = await shell.try(`LOST=${lost}; ${removeVolume}`)
+    return result.stderr.includes('is in use by') ? undefined : result
+  })
+  assert.equal(removal.status, 0, removal.stderr)
+  await eventually('the kept volume to be gone', async () => !(await shell.run('essaim volume ls')).includes(lost))
 })
