@@ -99,10 +99,23 @@ const each =
     Array.isArray(value) ? value.map((item: unknown, index) => change(item, `${place}[${index}]`)) : value
 
 /** Keys for which 0 or false differs from an omitted value. */
-const KEPT_WHEN_ZERO = ['replicas', 'parallelism', 'max_attempts', 'retries', 'init', 'umask']
+const KEPT_WHEN_ZERO = [
+  'replicas',
+  'scale',
+  'parallelism',
+  'max_attempts',
+  'retries',
+  'init',
+  'user',
+  'umask',
+  'mode',
+  'target',
+]
 
 function isOmitted(key: string, value: unknown): boolean {
   if (value === undefined || value === null) return true
+  // An empty entrypoint replaces that of the image.
+  if (key === 'entrypoint') return false
   if (value === false || value === 0) return !KEPT_WHEN_ZERO.includes(key)
   return value === '' || (Array.isArray(value) && value.length === 0)
 }
