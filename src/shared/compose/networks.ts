@@ -71,14 +71,16 @@ const otherNames: Rewrite = (service, name, { file, services, stack, running, re
   return { networks }
 }
 
-/** A link is also a dependency. It counts as written in the same form, short or long, as the service's `depends_on`. */
+/**
+ * As in Compose, a link is also a dependency with `restart: true`, unless `depends_on` names the service. It counts as
+ * written in the same form, short or long, as the service's `depends_on`.
+ */
 const links: Rewrite = (service) => {
   if (service.links === undefined) return undefined
   const written = [...(service.depends_on ?? [])]
   const isLongForm = written.some(([, { condition }]) => condition !== 'in-order')
-  const settings: ServiceDependency = isLongForm
-    ? { ...SHORT_DEPENDENCY, condition: 'service_started' }
-    : SHORT_DEPENDENCY
+  const condition = isLongForm ? 'service_started' : 'in-order'
+  const settings: ServiceDependency = { ...SHORT_DEPENDENCY, condition, restart: true }
   const linked = service.links.map((link) => [link.service, settings] as const)
   return { depends_on: new Map([...linked, ...written]) }
 }

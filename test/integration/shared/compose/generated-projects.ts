@@ -98,6 +98,7 @@ const KEYS: Readonly<Record<string, Text>> = {
     map(network, fc.oneof(pick('null'), all('{ aliases: ', list(pick('x', 'y')), ' }'))),
   ),
   depends_on: fc.oneof(list(pick('db', 'test')), map(pick('db', 'test'), pick('{ condition: service_healthy }'))),
+  links: list(pick('db', 'test', '"db:store"')),
   healthcheck: some({ test: pick('"a || b"', '[CMD, a]'), interval: duration, retries: pick('3', '"4"') }),
   secrets: list(pick('key', '{ source: key, target: other, mode: 0440 }', '{ source: key, uid: "5" }')),
   configs: list(pick('page', '{ source: page, target: /etc/page }')),
