@@ -71,6 +71,12 @@ const MORE_FORMS: Readonly<Record<string, string>> = {
   'more flags': 'domainname: d.c\n    ipc: host\n    privileged: true',
 }
 
+/** Where Docker's client differs from Compose, the output has Compose's meaning, as a deployment does. */
+const AS_IN_COMPOSE: Readonly<Record<string, object>> = {
+  'a command that would need a shell': { command: ['echo', 'a'], image: 'demo:1' },
+  'no entry point': { entrypoint: [], image: 'demo:1' },
+}
+
 test('every documented syntax has the same meaning as in docker', async () => {
   const file = join(directory, 'forms.yml')
   const services = Object.values(MORE_FORMS).map((lines, at) => serviceOf(`s${at}`, lines))
@@ -84,12 +90,8 @@ test('every documented syntax has the same meaning as in docker', async () => {
     parse(docker.stdout),
     longForm(loadComposeFiles([file], { directory: currentDirectory(), environment: {}, stdin: '' })),
   ].map((whole) => (whole as { services: Record<string, unknown> }).services)
-  for (const [at, what] of Object.keys(MORE_FORMS).entries()) {
-    // It ends at the operator, as in Compose and in a deployment.
-    const expected =
-      what === 'a command that would need a shell' ? { command: ['echo', 'a'], image: 'demo:1' } : reference?.[`s${at}`]
-    assert.deepEqual(given?.[`s${at}`], expected, what)
-  }
+  for (const [at, what] of Object.keys(MORE_FORMS).entries())
+    assert.deepEqual(given?.[`s${at}`], AS_IN_COMPOSE[what] ?? reference?.[`s${at}`], what)
 })
 
 test('a file in its long form is as docker prints it', async () => {
