@@ -137,8 +137,10 @@ function refuseSameCode(draft: Draft, target: Release, entries: readonly Entry[]
   const other = listReleases(view, stack).find(
     (each) => each.state === ReleaseState.COMPLETE && listImages(listRestored(draft, each)) !== listImages(entries),
   )
-  const code = other ? `"essaim stack rollback ${stack} ${other.number}" returns to other code` : 'name another release'
-  return refuse(target, `it differs only in the values of variables; ${code}, or add --old-variables to get these back`)
+  const code = other
+    ? `return to other code with "essaim stack rollback ${stack} ${other.number}"`
+    : 'name another release'
+  return refuse(target, `it differs only in the values of variables; add --old-variables to get these back, or ${code}`)
 }
 
 /** Asks before a rollback to an incomplete release, because users misread "rollback 5" as "undo release 5". */

@@ -298,7 +298,7 @@ function describeReason(draft: Draft, { spec, isRecreated, followsRestart }: Rel
     return hasDisplacedSeeds(view, stack, spec)
       ? ', because "compose run" has changed its files'
       : ', as the command asks'
-  return followsRestart === true ? ', as "restart: true" in its depends_on asks' : ''
+  return followsRestart === true ? ', because it restarts with a service in its depends_on or links' : ''
 }
 
 const UNCHANGED = { differs: false, replacesTasks: false, startsTasks: false, change: undefined }
