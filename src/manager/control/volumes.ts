@@ -128,23 +128,44 @@ export function removeVolume(view: WriteView, volume: Volume, force: boolean): v
       'volume-busy',
       `volume ${name} is being moved or replaced; try again when "essaim volume ls" no longer says so`,
     )
-  const isReachable = (view.get('node', volume.nodeId)?.status?.state ?? NodeState.DOWN) !== NodeState.DOWN
+  const isReachable = isUp(view, volume.nodeId)
   if (force && (!isReachable || volume.missing)) {
     forgetVolume(view, volume)
     return
   }
   const user = formatUser(view, volume, force)
-  // A node that is down cannot report that a task or a container has ended, so waiting for them would not help.
-  if (user !== undefined && (isReachable || findNeedingService(view, volume)))
-    throw conflict('volume-in-use', `volume ${name} on node ${hostname} is in use by ${user}`)
+  if (user !== undefined) throw conflict('volume-in-use', `volume ${name} on node ${hostname} is in use by ${user}`)
   if (!isReachable)
     throw failedPrecondition(
       'node-down',
-      `volume ${name} cannot be removed while node ${hostname} is down; with --force, the swarm ` +
+      `volume ${name} cannot be removed while node ${hostname} is down; with ${formatForcedRemoval(view, volume)}, the swarm ` +
         (volume.replication?.copies.length ? 'forgets it and deletes its replicas' : 'only forgets it'),
     )
+  if (!force) checkFormerNodes(view, volume)
   if (volume.dataId === '') view.remove('volume', id)
   else view.update('volume', { ...volume, removing: true })
+}
+
+const isUp = (view: ReadView, nodeId: string): boolean =>
+  (view.get('node', nodeId)?.status?.state ?? NodeState.DOWN) !== NodeState.DOWN
+
+const formatForcedRemoval = (view: ReadView, volume: Volume): string =>
+  `"essaim volume rm --force ${toVolumeReference(view, volume)}"`
+
+/**
+ * Only the record says that the data on a former owner is old. Without it, that data would return as the volume.
+ *
+ * @throws failed-precondition `node-down`
+ */
+function checkFormerNodes(view: ReadView, volume: Volume): void {
+  const absent = volume.former.find(({ nodeId }) => view.get('node', nodeId) !== undefined && !isUp(view, nodeId))
+  if (absent === undefined) return
+  throw failedPrecondition(
+    'node-down',
+    `volume ${volume.name} has old data on node ${hostnameOf(view, absent.nodeId)}, which is down; wait for the node, ` +
+      `or remove it from the swarm. After ${formatForcedRemoval(view, volume)}, the old data would return with the node, ` +
+      'under the same name',
+  )
 }
 
 /** Also corrects the node's last description, which would otherwise still bind the volume's slots to that node. */
@@ -156,20 +177,25 @@ function forgetVolume(view: WriteView, { id, name, nodeId }: Volume): void {
   view.update('node', { ...node, description: { ...node.description, volumes } })
 }
 
-/** With `force`, the user gives up the data of a service that has no task on it. */
+/**
+ * With `force`, the user gives up the data of a service that has no task on it. Tasks and containers of a node that is
+ * down do not count, because it cannot report their end.
+ */
 function formatUser(view: ReadView, volume: Volume, force: boolean): string | undefined {
   const service = findNeedingService(view, volume)
-  const task = tasksUsing(view, volume).find(({ status }) => (status?.state ?? 0) <= TaskState.RUNNING)
+  const task = tasksUsing(view, volume).find(
+    ({ status, nodeId }) => (status?.state ?? 0) <= TaskState.RUNNING && isUp(view, nodeId),
+  )
   if (service && (task || !force)) {
-    const command = `essaim volume rm --force ${toVolumeReference(view, volume)}`
-    return `service ${service.spec?.annotations?.name ?? ''}; to give its data up, ${task ? 'scale it to 0 and ' : ''}run "${command}"`
+    const command = formatForcedRemoval(view, volume)
+    return `service ${service.spec?.annotations?.name ?? ''}; to give its data up, ${task ? 'scale it to 0 and ' : ''}run ${command}`
   }
   if (task) {
     const isStopping = task.desiredState > TaskState.COMPLETE
     const advice = isStopping ? ', which is still stopping; try again when it has ended' : ''
     return `task ${task.annotations?.name ?? task.id}${advice}`
   }
-  return volume.hasContainers ? 'a container' : undefined
+  return volume.hasContainers && isUp(view, volume.nodeId) ? 'a container' : undefined
 }
 
 function moveVolume(view: WriteView, volume: Volume, nodeReference: string, move: { id: string; nowMs: number }): void {

@@ -14,6 +14,8 @@ const db = service('db')
 const data = (more: Parameters<typeof volume>[2] = {}): Volume => volume('data@a', { db: [1] }, more)
 const taskIn = (state: TaskState) => task(db, 1, { nodeId: 'a', volumeIds: ['data@a'], status: { state } })
 const A_IS_DOWN = [node('a', { state: NodeState.DOWN })]
+const FAILED_OVER = [data({ former: [{ nodeId: 'b', dataId: 'old', keepAs: 'data.lost', released: true }] })]
+const B_IS_DOWN = [node('a'), node('b', { state: NodeState.DOWN })]
 
 /** Returns `deleted` if the node is told to delete the data, `forgotten` if only the record goes, or an error code. */
 async function remove(world: World, force: boolean): Promise<string> {
@@ -51,6 +53,14 @@ const REMOVALS: readonly (readonly [string, World, string, string])[] = [
     'forgotten',
   ],
   ['of a service on a node that is down', { nodes: A_IS_DOWN, services: [db] }, 'volume-in-use', 'forgotten'],
+  ['whose former node is down', { nodes: B_IS_DOWN, volumes: FAILED_OVER }, 'node-down', 'deleted'],
+  [
+    'whose former node is down with its task',
+    { nodes: B_IS_DOWN, volumes: FAILED_OVER, tasks: [{ ...taskIn(TaskState.RUNNING), nodeId: 'b' }] },
+    'node-down',
+    'deleted',
+  ],
+  ['whose former node has left the swarm', { nodes: [node('a')], volumes: FAILED_OVER }, 'deleted', 'deleted'],
   ['whose data is missing', { services: [db], volumes: [data({ missing: true })] }, 'volume-in-use', 'forgotten'],
 ]
 
