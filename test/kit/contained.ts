@@ -13,6 +13,8 @@ export async function assertContained(cluster: TestCluster, service: string): Pr
     for (const id of ids.split('\n').filter(Boolean)) {
       const facts = await host.docker('inspect', '--format', '{{.State.Pid}} {{.HostConfig.Runtime}}', id)
       const [pid, runtime] = facts.split(' ')
+      // The container has ended since it was listed, or waits for a restart, as after a reboot of its node.
+      if (pid === '0') continue
       const [, rootOnHost] = readFileSync(`/proc/${pid}/uid_map`, 'utf8').trim().split(/\s+/)
       assert.ok(Number(rootOnHost) >= FIRST_STACK_ID, `root of ${service} is the user ${rootOnHost} of ${host.name}`)
       assert.equal(runtime, RUNTIME)
