@@ -13,6 +13,7 @@ import { eventually, PRODUCT, TestCluster } from '../kit/cluster.ts'
 import { withConsent } from '../kit/consent.ts'
 import { assertContained } from '../kit/contained.ts'
 import { Project } from '../kit/project.ts'
+import { runningTasksOf, tasksOf } from '../kit/service-tasks.ts'
 import { Terminal } from '../kit/terminal.ts'
 import { TestUsers } from '../kit/users.ts'
 import type { Visits } from './gallery-visitors.ts'
@@ -84,24 +85,38 @@ test("the deployer's stack is contained", async () => {
   for (const service of ['web', 'worker', 'db', 'redis']) await assertContained(cluster, `gallery_${service}`)
 })
 
+/** Waits until the worker's task has ended. */
+function awaitExitCode(taskId: string): Promise<number> {
+  return eventually('the old worker to stop', async () => {
+    const task = (await tasksOf(cluster.host('m1'), 'gallery_worker')).find(({ ID }) => ID === taskId)
+    return task?.Status.State === 'shutdown' ? task.Status.ContainerStatus?.ExitCode : undefined
+  })
+}
+
 test('good releases with uploads lose no request, and ask no question', async (t) => {
   const visits = await underLoad(async () => {
     for (let number = 1; number <= GOOD_RELEASES; number += 1) {
+      const [worker] = await runningTasksOf(cluster.host('m1'), 'gallery_worker')
       writeVersion(`v${number}`)
       await run('essaim stack deploy gallery')
       current = `v${number}`
       assert.equal(await cluster.curl(site), current)
+      assert.equal(await awaitExitCode(worker!.ID), 0, 'the old worker has not stopped cleanly')
     }
   })
   t.diagnostic(JSON.stringify(visits))
   assert.deepEqual(visits.failures, [])
   assert.ok(visits.uploads > GOOD_RELEASES)
   assert.equal(await sql('SELECT count(*) FROM gallery_photo'), String(visits.uploads))
+  // A restart of Redis would reset this counter.
+  const pushes = /^cmdstat_lpush:calls=(\d+)/m.exec(await run('essaim exec gallery_redis redis-cli info commandstats'))
+  assert.ok(Number(pushes?.[1]) >= visits.uploads, `Redis has received ${pushes?.[1]} of ${visits.uploads} messages`)
   await eventually('the worker to read the photos', async () => {
+    assert.equal(await run('essaim exec gallery_redis redis-cli llen celery'), '0')
     // A message that a stopping worker has fetched stays in Redis. Celery delivers it again only after an hour.
     const postponed = Number(await run('essaim exec gallery_redis redis-cli hlen unacked'))
     const unread = Number(await sql('SELECT count(*) FROM gallery_photo WHERE size IS NULL')) - postponed
-    // Celery with Redis can also drop the message that arrives while a worker stops, even outside a container.
+    // Celery with Redis can also drop the message that arrives while a worker stops cleanly, even outside a container.
     assert.ok(unread <= GOOD_RELEASES, `${unread} of ${visits.uploads} photos are unread`)
     return true
   })

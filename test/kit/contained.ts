@@ -9,12 +9,12 @@ const FIRST_STACK_ID = 2 ** 30
 export async function assertContained(cluster: TestCluster, service: string): Promise<void> {
   let checked = 0
   for (const host of cluster.hosts) {
-    const ids = await host.docker('ps', '--quiet', '--filter', `label=com.docker.swarm.service.name=${service}`)
+    // A node that has just rebooted also lists its old containers, as restarting.
+    const filters = ['--filter', 'status=running', '--filter', `label=com.docker.swarm.service.name=${service}`]
+    const ids = await host.docker('ps', '--quiet', ...filters)
     for (const id of ids.split('\n').filter(Boolean)) {
       const facts = await host.docker('inspect', '--format', '{{.State.Pid}} {{.HostConfig.Runtime}}', id)
       const [pid, runtime] = facts.split(' ')
-      // The container has ended since it was listed, or waits for a restart, as after a reboot of its node.
-      if (pid === '0') continue
       const [, rootOnHost] = readFileSync(`/proc/${pid}/uid_map`, 'utf8').trim().split(/\s+/)
       assert.ok(Number(rootOnHost) >= FIRST_STACK_ID, `root of ${service} is the user ${rootOnHost} of ${host.name}`)
       assert.equal(runtime, RUNTIME)
