@@ -14,6 +14,7 @@ import { join } from 'node:path'
 import { setTimeout as delay } from 'node:timers/promises'
 import { promisify } from 'node:util'
 import { deadlineExceeded, internalError, unlessErrno } from '../../src/shared/base/errors.ts'
+import { quoteWord } from '../../src/shared/syntax/shell.ts'
 
 const run = promisify(execFile)
 
@@ -245,7 +246,7 @@ export class HostNetwork {
         return (await run(file, args, { maxBuffer: 64 * 1024 * 1024 })).stdout
       },
       spawn: (command, options = {}) => {
-        const script = `${joinCgroup(cgroup)}; exec ${enter(command).map(quote).join(' ')}${options.logFile === undefined ? '' : ` >>${quote(options.logFile)} 2>&1`}`
+        const script = `${joinCgroup(cgroup)}; exec ${enter(command).map(quoteWord).join(' ')}${options.logFile === undefined ? '' : ` >>${quoteWord(options.logFile)} 2>&1`}`
         return spawn('sh', ['-c', script], { detached: true, stdio: 'ignore', env: options.env ?? process.env })
       },
       setLink: async (up) => {
@@ -256,8 +257,6 @@ export class HostNetwork {
     }
   }
 }
-
-const quote = (word: string): string => `'${word.replaceAll("'", `'\\''`)}'`
 
 /** Returns the cgroup hierarchies that can list a host's processes: the one of version 2, or several of version 1. */
 function hierarchies(): readonly string[] {

@@ -11,6 +11,7 @@ import { join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { ANTI_SPOOFING } from '../../src/machines/preflight/index.ts'
 import { messageOf } from '../../src/shared/base/errors.ts'
+import { quoteWord } from '../../src/shared/syntax/shell.ts'
 import { ContainerHosts } from './containers.ts'
 import { deployDemo, formCluster } from './demo.ts'
 import { run, type Hosts, type Node } from './hosts.ts'
@@ -106,10 +107,9 @@ function namedNode(): Node {
 async function printEnvironment(): Promise<void> {
   const { nodes } = LAYOUTS[readSetup().layout]
   const node = nodeName === '' ? ((await findManager(hosts, nodes)) ?? nodes[0]) : namedNode()
-  const quote = (word: string): string => `'${word.replaceAll("'", `'\\''`)}'`
   say('unset DOCKER_CONTEXT')
-  for (const [name, value] of Object.entries(hosts.environment(node))) say(`export ${name}=${quote(value)}`)
-  say(`export PATH=${quote(hosts.binDir)}:"$PATH"`)
+  for (const [name, value] of Object.entries(hosts.environment(node))) say(`export ${name}=${quoteWord(value)}`)
+  say(`export PATH=${quoteWord(hosts.binDir)}:"$PATH"`)
 }
 
 async function openShell(): Promise<void> {

@@ -56,7 +56,7 @@ function compile(route: ApiRoute): CompiledRoute {
     .split(/(\{[a-zA-Z]+(?:\.\.\.)?\})/)
     .map((part) => {
       const name = /^\{([a-zA-Z]+)(\.\.\.)?\}$/.exec(part)
-      if (name?.[1] === undefined) return part.replace(/[.*+?^$()|[\]\\]/g, '\\$&')
+      if (name?.[1] === undefined) return RegExp.escape(part)
       names.push(name[1])
       if (route.takesLinkNames === true) return '([^/]+(?:/[^/]+)?)'
       return name[2] === undefined ? '([^/]+)' : '(.+)'

@@ -4,6 +4,7 @@
  */
 import { failedPrecondition, messageOf, hasCode } from '../shared/base/errors.ts'
 import { runProgramSync } from '../shared/base/program.ts'
+import { registryOf } from '../shared/syntax/image-reference.ts'
 import { configPath, readConfigFile, writeConfigFile, type ConfigFile } from './config-file.ts'
 
 /** Docker Hub's credentials are stored under this name. */
@@ -17,10 +18,7 @@ export function toServerName(address: string): string {
   return host === '' || HUB_DOMAINS.includes(host) ? HUB : host
 }
 
-function registryOf(image: string): string {
-  const [first = '', ...rest] = image.split('/')
-  return rest.length > 0 && (/[.:]/.test(first) || first === 'localhost') ? toServerName(first) : HUB
-}
+const serverOf = (image: string): string => toServerName(registryOf(image))
 
 /**
  * Returns the credentials for an image's registry, as JSON in base64url. Returns `{}` in this form when there are none.
@@ -30,12 +28,12 @@ function registryOf(image: string): string {
  * @throws failed-precondition `credential-helper`
  */
 export function registryAuthOf(configDir: string, image: string, whenUnknown: 'refused' | 'anonymous'): string {
-  return Buffer.from(JSON.stringify(readCredentials(configDir, registryOf(image), whenUnknown))).toString('base64url')
+  return Buffer.from(JSON.stringify(readCredentials(configDir, serverOf(image), whenUnknown))).toString('base64url')
 }
 
 /** As `registryAuthOf`, but returns undefined if there are no credentials, so that a stored login can apply. */
 export function findRegistryAuth(configDir: string, image: string): string | undefined {
-  const credentials = readCredentials(configDir, registryOf(image), 'anonymous')
+  const credentials = readCredentials(configDir, serverOf(image), 'anonymous')
   const hasSecret = Boolean(credentials['password'] || credentials['identitytoken'])
   return hasSecret ? Buffer.from(JSON.stringify(credentials)).toString('base64url') : undefined
 }

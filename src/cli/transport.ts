@@ -7,6 +7,7 @@ import { request as httpRequest, type ClientRequest, type RequestOptions } from 
 import { connect, isIP, type Socket } from 'node:net'
 import { Duplex, type Readable, type Writable } from 'node:stream'
 import { failedPrecondition, unavailable } from '../shared/base/errors.ts'
+import { quoteWord } from '../shared/syntax/shell.ts'
 import type { EngineEndpoint, SshDestination, TlsFiles } from './endpoint.ts'
 
 /** Creates a request. Its headers are not sent yet. */
@@ -86,12 +87,10 @@ const SSH_CONNECT_SECONDS = 30
  */
 const REMOTE_COMMAND = `sh -c 'if command -v essaim >/dev/null; then exec essaim "$@"; else exec docker "$@"; fi' essaim`
 
-export const quoted = (word: string): string => `'${word.replaceAll("'", `'\\''`)}'`
-
 export function sshArguments({ user, host, port, socket }: SshDestination): readonly string[] {
   const remote = [
     REMOTE_COMMAND,
-    ...(socket === undefined ? [] : ['--host', quoted(`unix://${socket}`)]),
+    ...(socket === undefined ? [] : ['--host', quoteWord(`unix://${socket}`)]),
     'system',
     'dial-stdio',
   ]

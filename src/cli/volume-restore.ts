@@ -10,7 +10,7 @@ import { humanDuration } from '../shared/base/units.ts'
 import { titleOf, withProgress } from './backup-progress.ts'
 import type { Cli, ExitStatus, OptionSpec, OptionValues } from './command.ts'
 import { confirmed } from './confirm.ts'
-import { resolveTimeOfDay } from './values.ts'
+import { resolveLocalTime } from './values.ts'
 
 export const RESTORE_OPTIONS: readonly OptionSpec[] = [
   { flags: '--as <name>', help: 'Restore into a new volume of this name, and leave the original alone' },
@@ -46,7 +46,7 @@ export async function restoreVolumes(
   if (empty !== undefined) throw invalidArgument('bad-restore', `--${empty} must not be empty`)
   const requested = {
     ...chosen,
-    At: resolveTimeOfDay(at, cli.now()),
+    At: resolveLocalTime(at, cli.now()),
     As: as,
     Node: node,
     Stack: stack,

@@ -3,7 +3,7 @@
  * same cluster then makes support bundles, which must have none of its secrets.
  */
 import assert from 'node:assert/strict'
-import { existsSync, readFileSync, statSync, writeFileSync } from 'node:fs'
+import { existsSync, readFileSync, renameSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
 import { loadImages } from '../apps/images.ts'
@@ -102,13 +102,15 @@ test('an exported stack runs with Compose, with its data, secrets and images', {
   const expected = await m1.docker('exec', 'shop_web.1', 'sh', '-ec', DESCRIBE)
   await m1.docker('service', 'scale', '--detach', 'shop_web=0')
   assert.match(await admin('essaim stack export --output out shop'), /^ +sh load\.sh$/m)
-  const directory = join(users.directory, 'out')
+  // Docker reads a mount as a line of CSV.
+  const directory = join(users.directory, 'shop, "old"')
+  renameSync(join(users.directory, 'out'), directory)
   assert.equal(statSync(directory).mode & 0o777, 0o700)
   assert.match(readFileSync(join(directory, 'compose.yaml'), 'utf8'), /db:\s+condition: "service_healthy"/)
 
   const docker = await startDockerd(cluster, await cluster.network.addHost('docker', 21))
   const onDocker = (script: string) =>
-    users.try('local', `cd out; export DOCKER_HOST=unix://${docker.socket}\n${script}`)
+    users.try('local', `cd 'shop, "old"'; export DOCKER_HOST=unix://${docker.socket}\n${script}`)
   const succeed = async (script: string): Promise<string> => {
     const { status, stdout, stderr } = await onDocker(script)
     assert.equal(status, 0, stderr)

@@ -1,6 +1,7 @@
 /** Chooses the plots for a series of the API. */
 import type { MetricName, ResourceAmounts, Series } from '../../../src/shared/api-types/metrics.ts'
-import { formatBytes, formatCores } from '../ui/index.ts'
+import { formatBytes } from '../../../src/shared/base/units.ts'
+import { formatCores } from '../ui/index.ts'
 import type { Line, Panel } from './chart.ts'
 
 /** Reservations, limits or capacities, by their label. They are today's, and 0 means none. */

@@ -1,7 +1,8 @@
 import type { Series, Usage, SeriesParameters } from '../../../src/shared/api-types/metrics.ts'
 import { useLive } from '../data/live.ts'
-import { formatBytes, formatCores, type Column } from '../ui/index.ts'
+import { formatCores, type Column } from '../ui/index.ts'
 import './plots.css'
+import { formatBytes } from '../../../src/shared/base/units.ts'
 
 const WIDTH = 72
 const HEIGHT = 16

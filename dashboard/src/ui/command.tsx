@@ -1,6 +1,6 @@
 /** Text that people copy. */
 import { useState } from 'preact/hooks'
-import { formatCommand } from './format.ts'
+import { formatCommand } from '../../../src/shared/syntax/shell.ts'
 import { Icon } from './icon.tsx'
 import { showToast } from './toast.tsx'
 

@@ -1,13 +1,7 @@
 /** Formats numbers, times and commands for people. */
+import { listedImage } from '../../../src/shared/syntax/image-reference.ts'
 
 const scale = (value: number): string => String(Number(value.toFixed(value < 10 ? 1 : 0)))
-
-/** Formats bytes in powers of 1024: `1.5 GiB`. */
-export function formatBytes(bytes: number): string {
-  const units = ['B', 'KiB', 'MiB', 'GiB', 'TiB', 'PiB']
-  const power = Math.min(Math.floor(Math.log2(Math.max(bytes, 1)) / 10), units.length - 1)
-  return `${scale(bytes / 1024 ** power)} ${units[power] ?? ''}`
-}
 
 /** Formats a number of CPU cores: `0.25 cores`. */
 export function formatCores(cores: number): string {
@@ -51,18 +45,7 @@ export const formatTime = (at: string | number): string =>
   new Date(at).toLocaleString('en-GB', { dateStyle: 'medium', timeStyle: 'medium' })
 
 /** Removes the digest from the name of an image, unless the name has no tag. */
-export const formatImage = (image: string): string =>
-  image.replace(/(:[^/:@]+)@sha256:\w+$/, '$1').replace(/(sha256:\w{12})\w+$/, '$1')
-
-/** Joins words to a command for a POSIX shell. Names come from others, so a pasted command must not run them. */
-export function formatCommand(words: readonly string[]): string {
-  const quote = (word: string): string => {
-    if (/^[\w@%+=:,./-]+$/.test(word)) return word
-    // A terminal acts on control characters also between quotes.
-    return `'${word.replace(/\p{Cc}/gu, '?').replaceAll("'", `'\\''`)}'`
-  }
-  return words.map(quote).join(' ')
-}
+export const formatImage = (image: string): string => listedImage(image).replace(/(sha256:\w{12})\w+$/, '$1')
 
 /** Starts a message of the API with a capital, and ends it with a full stop. Not for a text that starts with a name. */
 export const formatSentence = (text: string): string =>

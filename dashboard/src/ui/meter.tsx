@@ -1,4 +1,4 @@
-import { formatBytes } from './format.ts'
+import { formatBytes } from '../../../src/shared/base/units.ts'
 
 /** From this share of the total on, a resource counts as nearly full. */
 const NEARLY_FULL = 0.9

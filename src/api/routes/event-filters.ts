@@ -1,5 +1,6 @@
 /** Filters for `GET /events`. */
 import type { EngineEvent } from '../../shared/api-types/events.ts'
+import { repositoryOf } from '../../shared/syntax/image-reference.ts'
 
 /** Source: Engine API, SystemEvents, `filters`. */
 export const EVENT_FILTERS: readonly string[] = [
@@ -30,15 +31,12 @@ const named =
         event.Actor.ID === value || event.Actor.ID.startsWith(value) || event.Actor.Attributes['name'] === value,
     )
 
-/** Removes tag and digest. The port of a registry stays: `localhost:5000/app:1` becomes `localhost:5000/app`. */
-const withoutTag = (name: string): string => name.replace(/@.*/, '').replace(/:[^/]*$/, '')
-
 /** Matches an image's name, with or without its tag. Events of containers have the image in the attribute `image`. */
 const image: Test = (event, values) => {
   const names =
     event.Type === 'image' ? [event.Actor.ID, event.Actor.Attributes['name']] : [event.Actor.Attributes['image']]
   return names.some(
-    (name) => name !== undefined && values.some((value) => name === value || withoutTag(name) === value),
+    (name) => name !== undefined && values.some((value) => name === value || repositoryOf(name) === value),
   )
 }
 

@@ -3,6 +3,7 @@ import { invalidArgument, notFound } from '../../shared/base/errors.ts'
 import type { AuthConfig, DistributionInspect, ImageConfig, ImageDeleteItem } from '../../shared/api-types/images.ts'
 import { parseRegistryAuth } from '../../shared/api-types/registry-auth.ts'
 import type { ImageService, ProgressSink } from '../../runtime/image/contract.ts'
+import { hasTag, repositoryOf } from '../../shared/syntax/image-reference.ts'
 import { checkFilterKeys, type ApiRoute, type ApiVersion, type JsonStream, type RouteContext } from '../route.ts'
 import { imageFor, imageSummaryFor, LAST_WITH_CONTAINER_CONFIG } from '../versions/images.ts'
 import { ownRoute } from '../own-route.ts'
@@ -260,7 +261,7 @@ function pullTarget(
 ): { readonly reference: string; readonly allTags: boolean } {
   if (fromImage.includes('@')) return { reference: fromImage, allTags: false }
   if (tag === undefined) return { reference: fromImage, allTags: !hasTag(fromImage) }
-  const name = hasTag(fromImage) ? fromImage.slice(0, fromImage.lastIndexOf(':')) : fromImage
+  const name = repositoryOf(fromImage)
   return { reference: tag.startsWith('sha256:') ? `${name}@${tag}` : `${name}:${tag}`, allTags: false }
 }
 
@@ -319,10 +320,6 @@ async function push(ctx: RouteContext, images: ImageRouteService): Promise<void>
     signal: ctx.signal,
   })
   progress.end()
-}
-
-function hasTag(name: string): boolean {
-  return name.lastIndexOf(':') > name.lastIndexOf('/')
 }
 
 async function tag(ctx: RouteContext, images: ImageRouteService): Promise<void> {

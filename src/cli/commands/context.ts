@@ -33,6 +33,7 @@ import { resolveEndpoint, parseHost } from '../endpoint.ts'
 import { forEach } from '../each.ts'
 import { renderListing, type Fields } from '../output/listing.ts'
 import { splitCsv } from '../../shared/syntax/csv.ts'
+import { quoteWord } from '../../shared/syntax/shell.ts'
 import { compileTemplate } from '../output/template.ts'
 import { LIST_FORMAT } from '../shared-options.ts'
 
@@ -152,7 +153,7 @@ async function preserveKey(cli: Cli, meta: ContextMeta, { docker, tls }: NewEndp
   const id = hash('sha256', Buffer.concat(Object.values(stored))).slice(0, 8)
   const file = join(cli.configDir, `${meta.Name}-${id}.dockercontext`)
   writeFileSync(file, await packContext(meta, stored), { mode: 0o600, flush: true })
-  cli.stderr.write(`The previous key is saved. To use it again, run: essaim context import NAME "${file}"\n`)
+  cli.stderr.write(`The previous key is saved. To use it again, run: essaim context import NAME ${quoteWord(file)}\n`)
   return next
 }
 

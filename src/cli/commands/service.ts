@@ -21,6 +21,7 @@ import type { Json } from '../parse/given-flags.ts'
 import { INSPECT_FORMAT } from '../shared-options.ts'
 import type { ServiceObject, ServiceSpecObject } from '../swarm-types.ts'
 import type { PortConfigObject } from '../../shared/syntax/ports.ts'
+import { listedImage } from '../../shared/syntax/image-reference.ts'
 import { parseFilters } from '../values.ts'
 import { LIST_OPTIONS, nodeReference, TASK_LIST_OPTIONS, tasksText } from './node.ts'
 
@@ -223,15 +224,12 @@ function portsText(ports: readonly PortConfigObject[]): string {
     .join(', ')
 }
 
-const imageName = (image: string): string =>
-  image.replace(/^(docker\.io\/library\/|docker\.io\/)/, '').replace(/(:[^@/]+)@sha256:[0-9a-f]+$/, '$1')
-
 export const SERVICE_FIELDS: Fields<ServiceObject> = {
   ID: ['ID', (service) => service.ID.slice(0, 12)],
   Name: ['NAME', (service) => service.Spec.Name],
   Mode: ['MODE', formatMode],
   Replicas: ['REPLICAS', formatReplicas],
-  Image: ['IMAGE', (service) => imageName(service.Spec.TaskTemplate.ContainerSpec?.Image ?? '')],
+  Image: ['IMAGE', (service) => listedImage(service.Spec.TaskTemplate.ContainerSpec?.Image ?? '')],
   Ports: ['PORTS', (service) => portsText(service.Endpoint?.Ports ?? [])],
 }
 

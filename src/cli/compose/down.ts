@@ -3,7 +3,7 @@ import type { Mount } from '../../shared/api-types/containers.ts'
 import { failedPrecondition } from '../../shared/base/errors.ts'
 import type { Cli, CommandSpec, OptionValues } from '../command.ts'
 import { toLines } from '../output/releases.ts'
-import { formatCommand } from '../stack/consent.ts'
+import { formatRepetition } from '../stack/consent.ts'
 import { discardRuns, hasEnded, listRuns, nameRun } from '../stack/run-tasks.ts'
 import { TIMEOUT } from '../stack/stops.ts'
 import { findServices, listOrphans, openProject, toServiceName, type OpenedProject } from './project.ts'
@@ -82,7 +82,7 @@ async function refuseRemoval(cli: Cli, project: OpenedProject, names: readonly s
     )
   if (volumes.length > 0) commands.push(['volume', 'rm', ...volumes.toSorted()])
   if (commands.length === 0) return
-  const lines = commands.map((words) => `  ${formatCommand({ argv: [...toEndpointFlags(cli), ...words] }, [])}`)
+  const lines = commands.map((words) => `  ${formatRepetition({ argv: [...toEndpointFlags(cli), ...words] }, [])}`)
   const refusal =
     'Nothing was changed, because "down --volumes" would delete data of the cluster. If you mean that, run:'
   const warning = 'Check the list first: a directory such as ./data is a volume too, although Compose would keep it.'

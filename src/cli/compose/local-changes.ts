@@ -6,6 +6,7 @@ import { Writable } from 'node:stream'
 import type { ReleaseChange, ReleaseRequest } from '../../shared/api-types/releases.ts'
 import { messageOf } from '../../shared/base/errors.ts'
 import { containerOf } from '../../shared/compose/specs.ts'
+import { formatCommand } from '../../shared/syntax/shell.ts'
 import type { Cli } from '../command.ts'
 import { stackParams } from '../stack/options.ts'
 import { hasComposeFile } from './files.ts'
@@ -71,7 +72,7 @@ function describeUnsentDirectories(stack: string, { Services }: ReleaseRequest):
     return (containerOf(Spec).Mounts ?? []).flatMap(({ Target = '', VolumeOptions }) => {
       const { Directory = '', Untracked } = VolumeOptions?.Seed ?? {}
       if (Untracked !== 'copy' && Untracked !== 'skip') return []
-      const command = `essaim compose cp FILE ${service}:${Target}`
+      const command = formatCommand(['essaim', 'compose', 'cp', 'FILE', `${service}:${Target}`])
       return `Your edits of untracked files in ${Directory} do not reach its volume. To send one, use "${command}"`
     })
   })

@@ -11,11 +11,12 @@ import type { Duplex, Readable } from 'node:stream'
 import { failedPrecondition, invalidArgument, systemErrorCode, unavailable } from '../../shared/base/errors.ts'
 import { runProgram } from '../../shared/base/program.ts'
 import { toPlainLines } from '../../shared/base/safe-text.ts'
+import { quoteWord } from '../../shared/syntax/shell.ts'
 import { createEngineClient, type EngineClient } from '../client.ts'
 import type { Cli } from '../command.ts'
 import { ask } from '../confirm.ts'
 import { parseHost, type SshDestination } from '../endpoint.ts'
-import { quoted, sshArguments, toTunnel } from '../transport.ts'
+import { sshArguments, toTunnel } from '../transport.ts'
 
 /** The status with which ssh reports its own failures. */
 const SSH_FAILED = 255
@@ -152,7 +153,7 @@ export class SshMachine implements AsyncDisposable {
   }
 
   #spawn(command: readonly string[]): ChildProcessWithoutNullStreams {
-    const args = [...this.#options, ...sshArguments(this.#destination).slice(0, -1), command.map(quoted).join(' ')]
+    const args = [...this.#options, ...sshArguments(this.#destination).slice(0, -1), command.map(quoteWord).join(' ')]
     const child = spawn('ssh', args, { signal: this.#signal })
     // A script that fails does not read its input. Its status tells why.
     child.stdin.on('error', () => undefined)

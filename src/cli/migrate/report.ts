@@ -1,5 +1,6 @@
 /** Formats what a migration would do. */
 import { formatSize } from '../../shared/base/units.ts'
+import { withoutDigest } from '../../shared/syntax/image-reference.ts'
 import { toLines } from '../output/releases.ts'
 import { renderTable } from '../output/table.ts'
 import { sourceKey, type DataItem, type NewService } from './model.ts'
@@ -41,7 +42,7 @@ function toDataRow(prepared: PreparedMigration, item: DataItem): Row {
 }
 
 function toImageRow(image: ImageChoice): Row {
-  const name = image.reference.replace(/@.*/, '')
+  const name = withoutDigest(image.reference)
   if (image.kind === 'copy') return ['image', name, `${formatSize(image.bytes)}, copied`]
   return ['image', name, image.kind === 'registry' ? 'from its registry' : 'missing']
 }

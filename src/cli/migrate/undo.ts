@@ -4,8 +4,8 @@ import type { Service } from '../../shared/api-types/swarm.ts'
 import { failedPrecondition, hasCode, messageOf, notFound } from '../../shared/base/errors.ts'
 import { STACK_LABEL } from '../../shared/base/stack-labels.ts'
 import { routingOf } from '../../shared/compose/routes.ts'
+import { quoteWord } from '../../shared/syntax/shell.ts'
 import { confirmed } from '../confirm.ts'
-import { quoted } from '../transport.ts'
 import type { Migration } from './cluster/journal.ts'
 import { removeServices } from './cluster/services.ts'
 import { mountsOf, networksOf, targetKey, type DataItem } from './model.ts'
@@ -22,11 +22,7 @@ const RETRY_PAUSE_MS = 500
 
 /** Users paste this into a shell, and the name of a stack is any label in Docker. */
 export const undoCommand = ({ options }: MigrationSession, names: readonly string[]): string =>
-  [
-    'essaim migrate --undo',
-    ...options.from.map((url) => `--from ${url}`),
-    ...names.map((name) => (/^[\w.-]+$/.test(name) ? name : quoted(name))),
-  ].join(' ')
+  ['essaim migrate --undo', ...options.from.map((url) => `--from ${quoteWord(url)}`), ...names.map(quoteWord)].join(' ')
 
 /** Returns the services of the migration, and those that its stacks have got since. */
 export const selectServices = ({ names, services }: Migration, all: readonly Service[]): readonly Service[] =>

@@ -1,6 +1,7 @@
 /** Formats tasks for `service ps`, `node ps` and `stack ps`. Follows docker/cli, cli/command/task. */
 import { humanDuration } from '../../shared/base/units.ts'
 import { formatRestarts, toDetailedState } from '../../shared/api-types/task-process.ts'
+import { listedImage } from '../../shared/syntax/image-reference.ts'
 import type { NodeObject, TaskObject } from '../swarm-types.ts'
 import { renderListing, type Fields } from './listing.ts'
 
@@ -85,9 +86,7 @@ function toRows(tasks: readonly TaskObject[], options: TaskListOptions): readonl
 
 function formatImage(task: TaskObject, noTrunc: boolean): string {
   const image = task.Spec.ContainerSpec?.Image ?? ''
-  return noTrunc
-    ? image
-    : image.replace(/^(docker\.io\/library\/|docker\.io\/)/, '').replace(/(:[^@/]+)@sha256:[0-9a-f]+$/, '$1')
+  return noTrunc ? image : listedImage(image)
 }
 
 function nodeName(task: TaskObject, nodes: ReadonlyMap<string, NodeObject>): string {

@@ -7,10 +7,10 @@ import {
   isStandingConsent,
 } from '../../shared/releases/consent.ts'
 import { failedPrecondition, invalidArgument } from '../../shared/base/errors.ts'
+import { formatCommand } from '../../shared/syntax/shell.ts'
 import type { Cli, OptionValues } from '../command.ts'
 import { confirmed } from '../confirm.ts'
 import { formatChanges, formatQuestions } from '../output/releases.ts'
-import { quoted } from '../transport.ts'
 import { listImpliedConsents, readConsents } from './options.ts'
 
 /**
@@ -29,7 +29,7 @@ export async function askForConsent(cli: Cli, plan: ReleasePlan, options: Option
 
   const tokens = token === '' ? given.filter(isConsentToken) : [token]
   const consents = [...given.filter((each) => isStandingConsent(each) && !implied.includes(each)), ...tokens]
-  const command = formatCommand(
+  const command = formatRepetition(
     cli,
     consents.flatMap((each) => ['--confirm', each]),
   )
@@ -53,7 +53,7 @@ async function askAtTerminal(cli: Cli, plan: ReleasePlan, asksAboutData: boolean
 }
 
 /** Returns the user's command without its `--confirm`, and with further flags. */
-export function formatCommand(
+export function formatRepetition(
   { argv, passedWords = 0 }: Pick<Cli, 'argv' | 'passedWords'>,
   added: readonly string[],
 ): string {
@@ -62,5 +62,5 @@ export function formatCommand(
     .slice(0, flagsEnd)
     .filter((word, at) => !/^--(confirm(=.*)?)?$/.test(word) && argv[at - 1] !== '--confirm')
   const words = ['essaim', ...kept, ...added, ...argv.slice(flagsEnd)]
-  return words.map((word) => (/^[\w@%+=:,./-]+$/.test(word) ? word : quoted(word))).join(' ')
+  return formatCommand(words)
 }

@@ -4,7 +4,7 @@ import { chooseComposeFiles, refuseUntracked } from '../../shared/compose/file-c
 import type { ComposeLoadOptions } from '../../shared/compose/load.ts'
 import type { Cli } from '../command.ts'
 import { isInGit } from './checkout.ts'
-import { formatCommand } from './consent.ts'
+import { formatRepetition } from './consent.ts'
 import { findTop } from './repositories.ts'
 import type { ProjectSource } from './source.ts'
 
@@ -20,7 +20,7 @@ export async function withRunningFiles<Source extends ProjectSource & ComposeLoa
   const { options, unusual } = chooseComposeFiles(source, {
     sources: RunningSources,
     findTop,
-    formatCommand: (flags) => formatCommand({ argv, passedWords }, flags),
+    formatCommand: (flags) => formatRepetition({ argv, passedWords }, flags),
   })
   // A deployer may have recorded the name of a file that is meant only for this machine.
   for (const path of unusual) if (!(await isInGit(path))) throw refuseUntracked(source, path)

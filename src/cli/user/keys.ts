@@ -1,6 +1,7 @@
 /** The commands `essaim key` and `user link`, which docker does not have. */
 import type { KeyLinkRequest, UserKey } from '../../shared/api-types/keys.ts'
 import { ageNs, humanDuration } from '../../shared/base/units.ts'
+import { dateNs, toMs } from '../../shared/syntax/time.ts'
 import type { Cli, CommandSpec, GroupSpec, OptionSpec, OptionValues } from '../command.ts'
 import { describeLife, renewKey } from '../context/login.ts'
 import { forEach } from '../each.ts'
@@ -18,8 +19,10 @@ export const LIFE_OPTIONS: readonly OptionSpec[] = [
 
 export function parseLife(cli: Cli, options: OptionValues): Omit<KeyLinkRequest, 'User'> {
   const toSeconds = (text: string): number => (ageNs(text) ?? 0) / 1e9 || NaN
-  const until = (text: string): number =>
-    /^\d{4}-\d\d-\d\d$/.test(text) ? (Date.parse(`${text}T23:59:00Z`) - cli.now()) / 1_000 : toSeconds(text)
+  const until = (text: string): number => {
+    const lastMinuteNs = dateNs(`${text}T23:59`, 'UTC')
+    return lastMinuteNs === undefined ? toSeconds(text) : (toMs(lastMinuteNs) - cli.now()) / 1_000
+  }
   return {
     ValidSeconds: parseOption(options, 'expires', 'a duration such as 12h or 90d', toSeconds),
     RenewableSeconds: parseOption(

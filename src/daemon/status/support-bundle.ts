@@ -18,6 +18,7 @@ import { toSafeLog } from '../../shared/base/safe-text.ts'
 import { MAX_SECTION_LENGTH, type BundleSection } from '../../shared/peer/calls/status.ts'
 import type { Peers } from '../../shared/peer/index.ts'
 import { formatProblem } from '../../shared/problems/index.ts'
+import { formatMebibytes } from '../../shared/base/units.ts'
 import type { SwarmNode } from '../node/swarm.ts'
 import type { MachineFacts } from '../wiring/machine.ts'
 
@@ -98,7 +99,7 @@ export function describeThisNode({ machine, swarm, dataRoot }: BundleSources): P
   const facts = [
     `Essaim ${version.product}, commit ${build.commit} of ${build.builtAt}, Node.js ${process.versions.node}`,
     `${hostInfo.operatingSystem}, Linux ${hostInfo.kernelRelease}, cgroup v${hostInfo.cgroupVersion}`,
-    `${hostInfo.architecture}, ${hostInfo.cpus} CPUs, ${Math.round(hostInfo.memoryBytes / 2 ** 20)} MiB of memory`,
+    `${hostInfo.architecture}, ${hostInfo.cpus} CPUs, ${formatMebibytes(hostInfo.memoryBytes)} of memory`,
     `swarm: ${state}${manager ? ', manager' : ''} ${error}`,
   ]
   return Promise.all([

@@ -6,6 +6,7 @@ import type { RecoveryMessage } from '../../shared/api-types/backups.ts'
 import { BUILT_PREFIX } from '../../shared/releases/built-images.ts'
 import { messageOf, notFound, unlessNotFound } from '../../shared/base/errors.ts'
 import type { ControlClient } from '../../shared/peer/control-client.ts'
+import { withoutDigest } from '../../shared/syntax/image-reference.ts'
 import { findItem, repositoryOf } from './jobs.ts'
 import { IMAGES, TargetSession } from './session.ts'
 import type { Workspace } from './workspace.ts'
@@ -17,8 +18,6 @@ export interface SavedImageComponents {
   readonly workspace: Workspace
   readonly images: Images
 }
-
-const withoutDigest = (reference: string): string => reference.split('@')[0] ?? ''
 
 /**
  * Restores the missing images of the category `need`, and yields a message for each. If several images have the same

@@ -10,12 +10,12 @@ import {
   DATABASES,
   findDatabaseServer,
   listCommands,
-  repositoryOf,
   toServer,
   type ContainerCommand,
   type Database,
   type DatabaseServer,
 } from '../../shared/service-spec/databases.ts'
+import { repositoryOf } from '../../shared/syntax/image-reference.ts'
 import type { Container } from '../container.ts'
 import { cgroupOf, type EngineContext } from '../context.ts'
 

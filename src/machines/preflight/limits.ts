@@ -1,4 +1,5 @@
 /** Checks settings and sizes that cause problems only under load. */
+import { formatBytes } from '../../shared/base/units.ts'
 import { fit, limited, unfit, type Check, type CheckResult } from './contract.ts'
 
 const MIB = 1024 ** 2
@@ -51,8 +52,6 @@ export function assessClock(output: string | undefined): CheckResult {
 
 const bytes = (text: string | undefined, key: string): number =>
   Number(new RegExp(`^${key}:\\s+(\\d+) kB`, 'm').exec(text ?? '')?.[1] ?? 0) * 1024
-const shown = (amount: number): string =>
-  amount >= GIB ? `${(amount / GIB).toFixed(1)} GiB` : `${Math.round(amount / MIB)} MiB`
 
 export const LIMITS: readonly Check[] = [
   {
@@ -81,7 +80,7 @@ export const LIMITS: readonly Check[] = [
     purpose: 'daemon, manager and containers',
     run(machine) {
       const total = bytes(machine.read('/proc/meminfo'), 'MemTotal')
-      return total >= MEMORY ? fit(shown(total)) : limited(shown(total), `${shown(MEMORY)} or more`)
+      return total >= MEMORY ? fit(formatBytes(total)) : limited(formatBytes(total), `${formatBytes(MEMORY)} or more`)
     },
   },
   {
@@ -91,8 +90,8 @@ export const LIMITS: readonly Check[] = [
       const { dataRoot = DATA_ROOT } = machine
       const free = machine.freeBytes(dataRoot)
       if (free === 0) return unfit(`${dataRoot} is full`, 'make room')
-      const detail = `${shown(free)} free in ${dataRoot}`
-      return free >= DISK ? fit(detail) : limited(detail, `${shown(DISK)} or more`)
+      const detail = `${formatBytes(free)} free in ${dataRoot}`
+      return free >= DISK ? fit(detail) : limited(detail, `${formatBytes(DISK)} or more`)
     },
   },
 ]

@@ -3,6 +3,7 @@ import { distance } from 'fastest-levenshtein'
 import type { Cluster, ServiceSpec } from '../../../proto/gen/objects.ts'
 import { hasCode } from '../../shared/base/errors.ts'
 import { wantsRoutes } from '../../shared/http-routes/index.ts'
+import { digestIn, hasTag, withImpliedTag, withoutDigest } from '../../shared/syntax/image-reference.ts'
 import { containerOf, isJobMode } from '../facts/service-state.ts'
 import { badLabel, LabelReader, PERIOD, periodMs } from './labels.ts'
 import { readScalePolicy, type ScalePolicy } from './scale-policy.ts'
@@ -96,14 +97,13 @@ function readImagePolicy(labels: LabelReader, spec: ServiceSpec): ImagePolicy | 
     text === 'webhook' ? Infinity : periodMs(text),
   )
   const image = containerOf(spec)?.image ?? ''
-  const [tag = '', digest] = image.split('@')
-  if (image.startsWith('sha256:') || (digest !== undefined && !/:[^/]+$/.test(tag))) {
+  if (image.startsWith('sha256:') || (digestIn(image) !== '' && !hasTag(image))) {
     if (period === undefined) return undefined
     throw badLabel(UPDATE, `image ${image} has no tag to follow; write it as NAME:TAG`)
   }
   // Add the implied `:latest`. An update sets the image to `tag@digest`, and `name@digest` has no tag to check next
   // time.
-  const followed = /:[^/]+$/.test(tag) ? tag : `${tag}:latest`
+  const followed = withImpliedTag(withoutDigest(image))
   if (period !== undefined) return { tag: followed, periodMs: period }
   const queries = labels.flag('swarm.cronjob.enable') && labels.flag('swarm.cronjob.query-registry')
   return queries ? { tag: followed, periodMs: QUERY_REGISTRY_MS } : undefined

@@ -4,6 +4,7 @@
  * Two rules keep the number from oscillating. Tasks are added above 110 % of the target, but removed only if the rest
  * stays below 90 %. And the service keeps the largest number that it needed during the last quiet period.
  */
+import { formatMebibytes } from '../../shared/base/units.ts'
 import { METRICS, type Metric, type ScalePolicy } from './scale-policy.ts'
 
 /** The sums over all nodes and tasks of a service. */
@@ -29,7 +30,7 @@ const AMOUNTS: Readonly<Record<Metric, (value: number) => string>> = {
   requests: (value) => `${Number(value.toFixed(1))} requests/s`,
   concurrency: (value) => `${Number(value.toFixed(1))} open requests`,
   cpu: (value) => `${Number(value.toFixed(2))} CPUs`,
-  memory: (value) => `${Math.round(value / 1024 ** 2)} MiB of memory`,
+  memory: (value) => `${formatMebibytes(value)} of memory`,
 }
 
 /** Returns the number of replicas for the load of this moment. The metric that needs the most replicas decides. */

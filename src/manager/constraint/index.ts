@@ -10,6 +10,7 @@
 import { NodeRole, type Node } from '../../../proto/gen/objects.ts'
 import { invalidArgument } from '../../shared/base/errors.ts'
 import { containsAddress, parseAddress, parseCidr } from '../../shared/ipam/index.ts'
+import { splitConstraint } from '../../shared/syntax/constraint.ts'
 
 export interface Constraint {
   readonly key: string
@@ -31,12 +32,9 @@ const refused = (code: string, message: string, expression: string): Error =>
 
 /** @throws invalid-argument `bad-constraint`, or `unknown-constraint-key`. */
 export function parseConstraint(expression: string): Constraint {
-  const operator = expression.includes('==') ? '==' : expression.includes('!=') ? '!=' : undefined
-  if (operator === undefined)
-    throw refused('bad-constraint', 'constraint expected one operator from ==, !=', expression)
-  const at = expression.indexOf(operator)
-  const key = expression.slice(0, at).trim()
-  const value = expression.slice(at + operator.length).trim()
+  const parts = splitConstraint(expression)
+  if (parts === undefined) throw refused('bad-constraint', 'constraint expected one operator from ==, !=', expression)
+  const { key, operator, value } = parts
   if (!KEY_PATTERN.test(key)) throw refused('bad-constraint', `key '${key}' is invalid`, expression)
   if (!VALUE_PATTERN.test(value)) throw refused('bad-constraint', `value '${value}' is invalid`, expression)
   if (!isKnownKey(key)) {

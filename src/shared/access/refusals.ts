@@ -4,6 +4,7 @@ import { GRANTS, type GrantName } from '../api-types/users.ts'
 import { permissionDenied, type EssaimError } from '../base/errors.ts'
 import { grantsOf, isGrantable, isStackAccount, type Deployer, type Grant } from './users.ts'
 import { nameOf } from '../service-spec/lookups.ts'
+import { quoteWord } from '../syntax/shell.ts'
 
 type GrantPair = readonly [grant: GrantName, value: string]
 
@@ -43,8 +44,7 @@ export function reportMissing(
 
 /** Returns the options of `essaim stack grant`, such as `--port 8080 --domain shop.example.org`. */
 export function formatOptions(grants: readonly Grant[]): string {
-  const quote = (value: string): string => (/^[\w:./-]+$/.test(value) ? value : `'${value.replaceAll("'", "'\\''")}'`)
-  return [...new Set(grants.map(({ grant, value }) => `--${GRANTS[grant].flag} ${quote(value)}`))].join(' ')
+  return [...new Set(grants.map(({ grant, value }) => `--${GRANTS[grant].flag} ${quoteWord(value)}`))].join(' ')
 }
 
 export const adviseGrant = (user: StoredUser, options: string): string =>

@@ -1,4 +1,5 @@
 /** Says in plain words why a task has failed or waits. */
+import { formatMebibytes } from '../base/units.ts'
 import { NODE_OUT_OF_MEMORY } from './node-down.ts'
 import type { MemoryKill } from './task-codes.ts'
 import { type TaskCause, type TaskError, findTaskCause, lackedMemory, type StatusWithError } from './tasks.ts'
@@ -87,14 +88,14 @@ export function formatLastingError({ error, cause }: TaskError): string {
 const formatKill = (cause: TaskCause): string => (lackedMemory(cause) ? '; a process was killed: out of memory' : '')
 
 export const formatMemoryLimit = ({ limitBytes }: { readonly limitBytes: number }): string =>
-  `limit ${Math.round(limitBytes / 2 ** 20)} MiB`
+  `limit ${formatMebibytes(limitBytes)}`
 
 /** A program chooses its own name, and a node may report anything. */
 const toProcessName = (name: string): string => name.slice(0, 15).replaceAll(/[^\w .:+/-]/g, '?')
 
 function formatShortage({ grownBytes, reason }: MemoryKill): string {
   const shortage = 'because its node ran out of memory'
-  const size = `${Math.round(grownBytes / 2 ** 20)} MiB`
+  const size = formatMebibytes(grownBytes)
   if (reason === 'expendable') return `${shortage}, and builds and previews go first`
   if (reason === 'arrived') return `${shortage} while it was starting`
   return grownBytes > 0 ? `${shortage} after the service had grown by ${size}` : shortage

@@ -2,7 +2,7 @@
 import { DATABASES } from '../api-types/known-databases.ts'
 import { PLACEHOLDER_FILES } from '../api-types/releases.ts'
 import { MAX_SEED_FILES, SEED_DIRECTORY, type UntrackedChoice } from '../api-types/seeds.ts'
-import { splitReference } from '../syntax/image-reference.ts'
+import { repositoryOf } from '../syntax/image-reference.ts'
 import type { Conversion } from './conversion.ts'
 import { isDataFile } from './data-files.ts'
 import { basename, type DirectoryEntry } from './files.ts'
@@ -39,7 +39,7 @@ const IGNORED = ['.git', '.DS_Store', SEED_DIRECTORY]
 /** Returns whether the mount has the data directory of its service's database server. */
 export function holdsDatabase({ services }: Conversion, { service, target, isReadOnly }: ProjectMount): boolean {
   const { image, environment } = services.get(service) ?? {}
-  const { name } = splitReference(image?.replace(/@.*/, '') ?? '')
+  const name = repositoryOf(image ?? '')
   const server = SERVERS.find((each) => each.image.test(name))
   if (server === undefined || isReadOnly) return false
   const named = server.directoryVariables.flatMap((variable) => environment?.[variable] ?? [])

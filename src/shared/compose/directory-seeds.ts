@@ -4,6 +4,7 @@ import { MAX_SEED_FILES, UNTRACKED_CHOICES, type UntrackedChoice } from '../api-
 import { formatNames } from '../api-types/stack-variables.ts'
 import { hasClass } from '../base/errors.ts'
 import { parseDockerfile, predictPaths } from '../dockerfile/index.ts'
+import { quoteWord } from '../syntax/shell.ts'
 import { contextOf, type Upload } from './build-contexts.ts'
 import { findImage } from './builds.ts'
 import type { Conversion, UntrackedFiles } from './conversion.ts'
@@ -177,7 +178,7 @@ function chooseUntracked(
 
 /** Returns the question with the flags that answer it. @param stored the choice that a delegated stack has ignored */
 export function formatQuestion({ name, text, choices }: UntrackedFiles, stored: UntrackedChoice | undefined): string {
-  const options = choices.map(({ choice, effect }) => `--untracked ${name}=${choice} (${effect})`)
+  const options = choices.map(({ choice, effect }) => `--untracked ${quoteWord(name)}=${choice} (${effect})`)
   const whyAgain = stored === undefined ? '' : `. The stack is delegated, so it does not remember "${stored}"`
   return `${text}; add ${options.join(', or ')}${whyAgain}`
 }
@@ -188,7 +189,7 @@ function checkChoice(subject: Subject, choice: UntrackedChoice, stored: Untracke
   if (isNew) return choice
   // A script may repeat the flag of its first deployment.
   const report = choice === stored ? conversion.warn : conversion.refuse
-  const flag = `--untracked ${volume.name}`
+  const flag = `--untracked ${quoteWord(volume.name)}`
   if (choice === 'copy') {
     const advice = `${flag}=ship sends its files, and ${flag}=skip leaves them out`
     report(first.place, `${volume.name} is not copied, because the volume ${volume.volume} is in use; ${advice}`)

@@ -8,8 +8,8 @@ import { ARCHIVED_CONTENT, type ExportedService, type StackExport } from '../api
 import type { ServiceSpec } from '../api-types/swarm.ts'
 import { ESSAIM_SOCKET } from '../base/engine-sockets.ts'
 import { toPlainText } from '../base/safe-text.ts'
-import { BUILT_PREFIX, digestIn } from '../releases/built-images.ts'
-import { taggedImage } from '../syntax/image-reference.ts'
+import { BUILT_PREFIX } from '../releases/built-images.ts'
+import { digestIn, tagIn } from '../syntax/image-reference.ts'
 import type { WrittenService } from './export-service.ts'
 import { convertStack, formatComposeFile, type WrittenDeclaration } from './export.ts'
 import { chooseOwnPrefix, placeDirectories } from './export-layout.ts'
@@ -87,7 +87,7 @@ export function listArchives({ Services, Volumes }: StackExport): ProjectArchive
 
 /** Docker forgets the digest of a loaded image. Part of it goes into the tag, so no other version loses its name. */
 function toTag(image: string): string {
-  const name = taggedImage(image.replace(/@.*/, ''))
+  const name = tagIn(image)
   const digest = digestIn(image).slice(7, 19)
   return image.startsWith(BUILT_PREFIX) || digest === '' ? name : `${name}-${digest}`
 }

@@ -1,5 +1,6 @@
 /** Writes `load.sh`, which gives the archives of an exported project to Docker. It needs only `docker` and POSIX. */
 import { toArchivedName, type StackExport } from '../api-types/stack-export.ts'
+import { quoteWord } from '../syntax/shell.ts'
 import { topDirectoryOf } from './export-layout.ts'
 
 type LoadedVolume = StackExport['Volumes'][number] & {
@@ -32,6 +33,8 @@ const FUNCTIONS = String.raw`#!/bin/sh
 # Loads the images, volumes and files of this directory into Docker. It never changes a volume or directory that exists.
 set -eu
 cd "$(dirname "$0")"
+# The value of --mount is a line of CSV, in which this path is quoted.
+here=$(printf '%s\n' "$PWD" | sed 's/"/""/g')
 helper=essaim-load-$$
 unfinished=
 
@@ -85,16 +88,15 @@ fill_volumes() {
 dd if=/dev/zero count=2 2>/dev/null | docker import - "$helper" >/dev/null
 `
 
-const quote = (word: string): string => `'${word.replaceAll("'", String.raw`'\''`)}'`
-const formatCommand = (name: string, ...args: readonly string[]): string => [name, ...args.map(quote)].join(' ')
+const formatCall = (name: string, ...args: readonly string[]): string => [name, ...args.map(quoteWord)].join(' ')
 
 /** With a remote Docker, `--mount` fails. `--volume` would fill a directory there, and leave this one empty. */
 function formatMountFlag({ dockerName, directory, Name }: LoadedVolume): string {
   const target = `/${toArchivedName(Name)}`
-  if (directory === undefined) return quote(`--volume=${dockerName}:${target}`)
-  // The value is a line of CSV.
-  const targetField = `"target=${target.replaceAll('"', '""')}"`
-  return `--mount=type=bind,source="$PWD"/${quote(`${INCOMPLETE}${directory},${targetField}`)}`
+  if (directory === undefined) return quoteWord(`--volume=${dockerName}:${target}`)
+  const escape = (path: string): string => path.replaceAll('"', '""')
+  const rest = `/${escape(INCOMPLETE + directory)}","target=${escape(target)}"`
+  return `'--mount=type=bind,"source='"$here"${quoteWord(rest)}`
 }
 
 export function formatLoadScript({ volumes, images, mounts }: ProjectArchives): string {
@@ -105,17 +107,17 @@ export function formatLoadScript({ volumes, images, mounts }: ProjectArchives): 
   return [
     FUNCTIONS,
     // Compose creates a volume of this name for a part of a directory, and would use an existing one instead.
-    ...loaded.map(({ dockerName }) => formatCommand('require_new_volume', dockerName)),
-    ...tops.flatMap((top) => [top, INCOMPLETE + top]).map((path) => formatCommand('require_new_directory', path)),
-    ...mounts.map(({ path, directory }) => formatCommand('unpack_files', path, directory)),
-    ...names.map((name) => formatCommand('create_volume', name)),
-    ...directories.map((directory) => formatCommand('mkdir -p', INCOMPLETE + directory)),
+    ...loaded.map(({ dockerName }) => formatCall('require_new_volume', dockerName)),
+    ...tops.flatMap((top) => [top, INCOMPLETE + top]).map((path) => formatCall('require_new_directory', path)),
+    ...mounts.map(({ path, directory }) => formatCall('unpack_files', path, directory)),
+    ...names.map((name) => formatCall('create_volume', name)),
+    ...directories.map((directory) => formatCall('mkdir -p', INCOMPLETE + directory)),
     ...volumes.map((archive) =>
-      [formatCommand('fill_volumes', archive.path), ...archive.volumes.map(formatMountFlag)].join(' '),
+      [formatCall('fill_volumes', archive.path), ...archive.volumes.map(formatMountFlag)].join(' '),
     ),
-    ...tops.map((top) => formatCommand('mv', INCOMPLETE + top, top)),
+    ...tops.map((top) => formatCall('mv', INCOMPLETE + top, top)),
     // A killed script cannot remove its volumes. Without the images, Compose does not start on a part of the data.
-    ...images.map(({ path, tag }) => formatCommand('load_image', path, tag)),
+    ...images.map(({ path, tag }) => formatCall('load_image', path, tag)),
     'unfinished=',
     `echo 'Loaded. Start the project with "docker compose up".'\n`,
   ].join('\n')

@@ -49,6 +49,7 @@ import { listOverrideEffects } from './variables/overridden.ts'
 import { recordVariables, type RecordedVariables } from './variables/record.ts'
 import { checkVolumes } from './volume-checks.ts'
 import { assessEffects, describeEffect, toApiQuestion } from '../risks/index.ts'
+import { quoteWord } from '../syntax/shell.ts'
 
 export type { Upload }
 
@@ -129,7 +130,7 @@ export function toRelease(file: ComposeFile, input: ReleaseInput): ProjectReleas
 }
 
 function adviseToStore({ stack, variablesOf = stack }: ReleaseInput, envFile: string): string {
-  const scope = envFile === DOT_ENV ? '' : ` --for ${envFile}`
+  const scope = envFile === DOT_ENV ? '' : ` --for ${quoteWord(envFile)}`
   return `; keep its variables in the cluster, with "essaim stack env set ${variablesOf}${scope} NAME=value"`
 }
 

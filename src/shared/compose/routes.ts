@@ -1,5 +1,6 @@
 /** With Compose, Traefik reads the labels of containers. In a cluster, routes come from the labels of services. */
 import { resolvePath } from '../base/clean-path.ts'
+import { formatCommand } from '../syntax/shell.ts'
 import type { ServiceImage } from './builds.ts'
 import type { Conversion } from './conversion.ts'
 import { relative } from './files.ts'
@@ -76,7 +77,7 @@ export function warnOfOwnProxy(
     const declaring = file.origins.filter(({ document }) => name in tree(document.tree['services']))
     const hasInlineSettings = command !== undefined || labels !== undefined || settings.length === 0
     const paths = [...settings, ...(hasInlineSettings ? declaring.flatMap(({ document }) => document.path ?? []) : [])]
-    const files = paths.map((path) => relative(workingDir, path)).join(' ') || 'FILE'
+    const files = formatCommand(paths.map((path) => relative(workingDir, path))) || 'FILE'
     warn(
       `services.${name}`,
       `runs as the project's own proxy. To use the cluster's instead, which reads Traefik's labels on all nodes, let an admin run "essaim http import ${files}" and "essaim http enable", and then remove the service ${name}`,

@@ -1,5 +1,6 @@
 /** Decides what the names in `FROM` and `--from` mean, and finds the stages, images and files that a target needs. */
 import { splitCleanPath } from '../base/clean-path.ts'
+import { familiar } from '../syntax/image-reference.ts'
 import { BuildArguments, type ArgumentValues } from './arguments.ts'
 import { expandWord, instructionAllowance } from './expand.ts'
 import type { Instruction } from './instructions.ts'
@@ -37,8 +38,7 @@ export interface BuildInputs {
 }
 
 /** Returns the form in which two names of a context or image are compared: `docker.io/library/a:latest` is `a`. */
-export const toContextName = (name: string): string =>
-  name.replace(/^(?:(?:index\.)?docker\.io\/)?(?:library\/)?/, '').replace(/:latest$/, '')
+export const toContextName = (name: string): string => familiar(name).replace(/:latest$/, '')
 
 export class BuildPlan implements BuildInputs {
   readonly arguments: BuildArguments

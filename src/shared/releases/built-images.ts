@@ -41,9 +41,6 @@ export const formatBuiltImage = (image: string): string =>
 /** Returns the name and tag of a built image. @param digest of its manifest */
 export const toBuiltTag = (placeholder: string, digest: string): string => `${placeholder}:${digest.slice(7, 19)}`
 
-/** Returns '' for a reference without a digest. */
-export const digestIn = (reference: string): string => reference.split('@')[1] ?? ''
-
 /** A tree of files that a user sends for the builds of a stack. */
 export interface TreeUpload {
   readonly stack: string

@@ -1,6 +1,7 @@
 /** Recognises servers that can form a cluster, and reads what a spec says about that. Pure. */
 import type { ContainerSpec, TaskSpec } from '../../../proto/gen/objects.ts'
-import { findServiceDatabase, listCommands, repositoryOf } from './databases.ts'
+import { repositoryOf } from '../syntax/image-reference.ts'
+import { findServiceDatabase, listCommands } from './databases.ts'
 import { containerIn } from './lookups.ts'
 
 /** The patterns apply to the text of `listSettings`. Those that capture hosts have the flag `g`. */

@@ -7,6 +7,7 @@
 import { TaskState, type TaskSpec, type TaskStatus } from '../../../proto/gen/objects.ts'
 import { DATABASES, type Database } from '../api-types/known-databases.ts'
 import { findTaskCause, type TaskError, type DatabaseHolder } from '../causes/tasks.ts'
+import { repositoryOf } from '../syntax/image-reference.ts'
 
 export { DATABASES, type Database }
 
@@ -65,8 +66,6 @@ export function findDatabaseServer(launch: ContainerCommand): DatabaseServer | u
     DATABASES.find(({ image }) => isDefault && image.test(repositoryOf(launch.image)))
   return database && toServer(database, launch, [given, ...commands.filter((each) => database.server.test(each))])
 }
-
-export const repositoryOf = (image: string): string => image.replace(/@.*/, '').replace(/:[^/]*$/, '')
 
 /** Finds the directories of a server. @param commands may have the option that names one */
 export function toServer(

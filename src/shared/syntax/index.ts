@@ -1,5 +1,5 @@
 /**
- * Parses what users write in flags and Compose files: ports, capabilities, image names and templates. Pure. The client
- * and the daemon share it, so that both accept the same texts.
+ * Parses what users write in flags and Compose files: ports, image names, dates, constraints and templates. Pure. The
+ * client, the daemons and the dashboard share it, so that all accept the same texts.
  */
 export {}

@@ -10,8 +10,8 @@ import { toChoiceFlags } from '../../shared/releases/choices.ts'
 import { EssaimError } from '../../shared/base/errors.ts'
 import { toSafeText } from '../../shared/base/safe-text.ts'
 import { sendTree } from '../file-trees/transfer.ts'
-import { canonical } from '../../shared/syntax/image-reference.ts'
 import { deleteTree } from '../../runtime/tree/index.ts'
+import { registryOf } from '../../shared/syntax/image-reference.ts'
 import type { GitComponents } from './contract.ts'
 import { readProject, readTrees } from './reader.ts'
 import { checkOut, type RepositoryCall, type Checkout } from './repository.ts'
@@ -173,7 +173,7 @@ function withLogins({ registryAuth }: GitSource, request: ReleaseRequest): Relea
   const images = listImages(specs)
   const logins = images.flatMap((image) =>
     Object.entries(registryAuth).flatMap(([domain, login]) =>
-      canonical(image).startsWith(`${domain}/`) ? [[image, login] as const] : [],
+      registryOf(image) === domain ? [[image, login] as const] : [],
     ),
   )
   const Services = request.Services.map(({ Build, ...service }) => ({

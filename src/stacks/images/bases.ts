@@ -2,8 +2,7 @@
 import type { BuildStep } from '../../../proto/gen/builds.ts'
 import { DATABASES } from '../../shared/api-types/known-databases.ts'
 import { hasCode, messageOf } from '../../shared/base/errors.ts'
-import { digestIn } from '../../shared/releases/built-images.ts'
-import { isClusterImage, repositoryOf } from '../../shared/syntax/image-reference.ts'
+import { digestIn, isClusterImage, repositoryOf } from '../../shared/syntax/image-reference.ts'
 import type { ImageParts } from './parts.ts'
 
 export interface ChosenBase {

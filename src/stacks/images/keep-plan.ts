@@ -1,6 +1,7 @@
 /** Decides which nodes keep the images of releases, and which built images can go. Pure. */
 import { toBuiltTag } from '../../shared/releases/built-images.ts'
 import { sortByPreference } from '../../shared/base/preference.ts'
+import { digestIn, repositoryOf } from '../../shared/syntax/image-reference.ts'
 
 export interface ImageInventory {
   readonly nodeId: string
@@ -41,7 +42,7 @@ export function planKeepers(
   candidateIds: readonly string[],
   runnerIds: readonly string[] = [],
 ): KeepPlan {
-  const [, digest = ''] = reference.split('@')
+  const digest = digestIn(reference)
   const hasPulled = ({ pulled }: ImageInventory): boolean => !hasNoRegistry(reference) && pulled.has(digest)
   const holders = sortByPreference(
     nodes.filter(({ digests }) => digests.has(digest)),
@@ -82,10 +83,8 @@ export function findObsolete(
 
 export const isStageTag = (name: string): boolean => /:(cache|failed)-/.test(name)
 
-const repositoryOf = (name: string): string => name.replace(/[:@].*/, '')
-
 /** The node that has built an image has it under its tag, and the others under its digest. */
 function listLocalNames(reference: string): readonly string[] {
-  const [, digest = ''] = reference.split('@')
+  const digest = digestIn(reference)
   return [toBuiltTag(repositoryOf(reference), digest), `${repositoryOf(reference)}@${digest}`]
 }

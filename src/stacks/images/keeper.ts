@@ -6,10 +6,10 @@ import type { KeptImages } from '../../../proto/gen/builds.ts'
 import { messageOf } from '../../shared/base/errors.ts'
 import { NOTHING } from '../../shared/peer/calls/declaration.ts'
 import type { KeepOrder } from '../../shared/peer/calls/builds.ts'
-import { digestIn } from '../../shared/releases/built-images.ts'
 import type { ImageParts } from './parts.ts'
 import { copyImage } from './delivery.ts'
 import { readMessage, sendMessage } from '../../shared/peer/messages.ts'
+import { digestIn } from '../../shared/syntax/image-reference.ts'
 import { findObsolete, hasNoRegistry, planKeepers, type ImageInventory, type KeepPlan } from './keep-plan.ts'
 
 interface Inventory extends ImageInventory {

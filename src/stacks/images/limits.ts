@@ -6,6 +6,7 @@ import type { HostConfig } from '../../shared/api-types/containers.ts'
 import type { Clock } from '../../shared/base/clock.ts'
 import { deadlineExceeded, resourceExhausted } from '../../shared/base/errors.ts'
 import type { BuildOrder } from '../../shared/peer/calls/builds.ts'
+import { formatMebibytes } from '../../shared/base/units.ts'
 
 type BuildLimits = BuildOrder['limits']
 
@@ -50,8 +51,6 @@ export function toHostConfig({ limits, extraHosts, shmBytes }: BuildOrder, netwo
     ...(shmBytes > 0 && { ShmSize: shmBytes }),
   }
 }
-
-export const formatMebibytes = (bytes: number): string => `${Math.round(bytes / 2 ** 20)} MiB`
 
 /**
  * Returns a signal that aborts when a build has used up its time or its disk space. overlayfs has no quotas, so this

@@ -1,7 +1,7 @@
 /** Fetches, reports and keeps the images of releases. Runs on every node. */
 import { parseRegistryAuth } from '../../shared/api-types/registry-auth.ts'
 import { bestEffort } from '../../shared/base/best-effort.ts'
-import { BUILT_PREFIX, digestIn } from '../../shared/releases/built-images.ts'
+import { BUILT_PREFIX } from '../../shared/releases/built-images.ts'
 import { readDate } from '../../shared/base/dates.ts'
 import { untilDiskResponds } from '../../shared/base/disk-gate.ts'
 import { hasCode, ignoreClass } from '../../shared/base/errors.ts'
@@ -10,6 +10,7 @@ import type { ReplyOf, StreamContext } from '../../shared/peer/index.ts'
 import type { ImageService, ResolvedImage } from '../../runtime/image/index.ts'
 import type { ImageParts } from './parts.ts'
 import { readMessage, sendMessage } from '../../shared/peer/messages.ts'
+import { digestIn } from '../../shared/syntax/image-reference.ts'
 import { readKept, writeKept } from './kept-file.ts'
 import { isStageTag } from './keep-plan.ts'
 

@@ -3,6 +3,7 @@ import { availableParallelism } from 'node:os'
 import pLimit from 'p-limit'
 import type { Logger } from '../../shared/base/logger.ts'
 import type { BlobSource } from '../../runtime/registry/peer-contract.ts'
+import { digestIn } from '../../shared/syntax/image-reference.ts'
 import type { ExecutorContext } from '../contract.ts'
 import {
   containerController,
@@ -56,7 +57,7 @@ export function containerExecutor(
       registryAuthKnown: (taskId, signal) => context.dependencies.authKnown(taskId, signal),
       networkSettled: (signal, task) => context.networkSettled(signal, task),
       peers: (reference) => {
-        const ticket = context.assigned().tickets.get(reference.split('@')[1] ?? '') ?? ''
+        const ticket = context.assigned().tickets.get(digestIn(reference)) ?? ''
         return components.peers?.(blobPeers(context), ticket) ?? []
       },
     }

@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import specs from '../../../src/cli/commands/compose.ts'
 import { toReplicas } from '../../../src/cli/compose/replicas.ts'
 import { locate, readCommandLine, type Reading } from '../../../src/cli/flags/locate.ts'
-import { formatCommand } from '../../../src/cli/stack/consent.ts'
+import { formatRepetition } from '../../../src/cli/stack/consent.ts'
 import type { ServiceObject, TaskObject } from '../../../src/cli/swarm-types.ts'
 import type { SearchOptions } from '../../../src/shared/compose/find.ts'
 import { loadComposeFiles } from '../../../src/shared/compose/load.ts'
@@ -33,7 +33,7 @@ for (const [line, expected] of Object.entries(REFUSALS))
 
 test("a suggested command has its new flags before the container's command, which stays as it is", () => {
   const argv = 'compose run --confirm old app reset --confirm -- all'.split(' ')
-  const suggested = formatCommand({ argv, passedWords: 5 }, ['--confirm', 'new'])
+  const suggested = formatRepetition({ argv, passedWords: 5 }, ['--confirm', 'new'])
   assert.equal(suggested, 'essaim compose run --confirm new app reset --confirm -- all')
 })
 

@@ -27,7 +27,7 @@ for (const [docker, expected] of [
     await update.run({ configDir, stdout: output, stderr: output } as unknown as Cli, ['prod'], { docker })
 
     assert.deepEqual(readTls(configDir, 'prod'), expected)
-    const saved = /import NAME "(.*)"/.exec(printed)?.[1]
+    const saved = /import NAME (.*)/.exec(printed)?.[1]
     assert.deepEqual(saved === undefined ? expected : unpackContext(readFileSync(saved)).tls, filesOf('prod'))
   })
 

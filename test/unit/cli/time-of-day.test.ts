@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { parseInstant, resolveTimeOfDay } from '../../../src/cli/values.ts'
+import { parseInstant, resolveLocalTime } from '../../../src/cli/values.ts'
 
 const at = (day: number, hours: number, minutes = 0): number => new Date(2026, 5, day, hours, minutes).getTime()
 const inSeconds = (ms: number): string => String(ms / 1_000)
@@ -21,6 +21,13 @@ test('a time of day that ends a period is the first such time after its beginnin
 })
 
 test('a restore gets a time of day with its date and zone, and other forms as they are', () => {
-  assert.equal(Date.parse(resolveTimeOfDay('10:52', at(10, 15))!), at(10, 10, 52))
-  assert.equal(resolveTimeOfDay('10m', at(10, 15)), '10m')
+  assert.equal(Date.parse(resolveLocalTime('10:52', at(10, 15))!), at(10, 10, 52))
+  assert.equal(resolveLocalTime('10m', at(10, 15)), '10m')
+})
+
+test('a restore gets a time that the history has printed in the zone of the client', (context) => {
+  const zone = process.env['TZ']
+  context.after(() => (zone === undefined ? delete process.env['TZ'] : (process.env['TZ'] = zone)))
+  process.env['TZ'] = 'Europe/Berlin'
+  assert.equal(resolveLocalTime('2027-01-31 14:30:05', 0), '2027-01-31T13:30:05Z')
 })

@@ -2,8 +2,10 @@ import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { test } from 'node:test'
 import { formatBackupResult, formatLag, formatRisk, formatSafety } from '../../../dashboard/src/pages/volumes/safety.ts'
-import { formatAgo, formatBytes, formatCommand, formatImage, formatList } from '../../../dashboard/src/ui/format.ts'
+import { formatAgo, formatImage, formatList } from '../../../dashboard/src/ui/format.ts'
 import type { SwarmVolume } from '../../../src/shared/api-types/volumes.ts'
+import { formatCommand } from '../../../src/shared/syntax/shell.ts'
+import { formatBytes } from '../../../src/shared/base/units.ts'
 
 test('a shell reads a command of the dashboard as the same words, whatever a name contains', () => {
   const words = ['a b', "it's", '$(id)', '`id`', 'a;id', '*', '~', '', '"', '\\', '#a', '{a,b}', 'db@node-1']

@@ -3,6 +3,7 @@ import type { Node } from '../../../../src/shared/api-types/cluster.ts'
 import type { TaskUsage } from '../../../../src/shared/api-types/metrics.ts'
 import type { Task } from '../../../../src/shared/api-types/swarm.ts'
 import type { SwarmVolume } from '../../../../src/shared/api-types/volumes.ts'
+import { formatBytes } from '../../../../src/shared/base/units.ts'
 import { href } from '../../app/router.ts'
 import { useServices, useStatus, useTasks, useVolumes } from '../../data/cluster.ts'
 import { useLive } from '../../data/live.ts'
@@ -11,7 +12,6 @@ import {
   compareNames,
   DrainWaits,
   Empty,
-  formatBytes,
   formatCores,
   formatCount,
   formatList,

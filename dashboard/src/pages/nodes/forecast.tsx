@@ -6,11 +6,11 @@ import type {
   TaskForecast,
   VolumeForecast,
 } from '../../../../src/shared/api-types/forecast.ts'
+import { formatBytes } from '../../../../src/shared/base/units.ts'
 import { href } from '../../app/router.ts'
 import { useLive, type Live } from '../../data/live.ts'
 import {
   Command,
-  formatBytes,
   formatCount,
   formatList,
   formatSentence,

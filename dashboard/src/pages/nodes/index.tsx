@@ -10,7 +10,6 @@ import {
   describeNode,
   Drains,
   Empty,
-  formatBytes,
   formatCount,
   formatList,
   Loaded,
@@ -24,6 +23,7 @@ import {
 } from '../../ui/index.ts'
 import { CpuMeter, formatHeadroom, formatRole, MemoryMeter, NodePage } from './node.tsx'
 import './nodes.css'
+import { formatBytes } from '../../../../src/shared/base/units.ts'
 
 export function NodesPage({ name }: PageProps) {
   const nodes = useNodes()

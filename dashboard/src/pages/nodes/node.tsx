@@ -1,6 +1,7 @@
 /** One node. */
 import type { Node } from '../../../../src/shared/api-types/cluster.ts'
 import type { NodeUsage } from '../../../../src/shared/api-types/metrics.ts'
+import { formatBytes } from '../../../../src/shared/base/units.ts'
 import { href, useRoute } from '../../app/router.ts'
 import { useStatus, useUsage } from '../../data/cluster.ts'
 import { useMay } from '../../data/user.ts'
@@ -11,7 +12,6 @@ import {
   Copyable,
   describeNode,
   Facts,
-  formatBytes,
   formatCores,
   Meter,
   nodeNameOf,

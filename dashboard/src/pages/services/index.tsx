@@ -20,7 +20,6 @@ import {
   serviceStackOf,
   State,
   Tabs,
-  formatBytes,
   formatCores,
 } from '../../ui/index.ts'
 import { HistoryList } from '../history/list.tsx'
@@ -32,6 +31,7 @@ import { Settings } from './settings.tsx'
 import { Tasks, UpdateProgress } from './tasks.tsx'
 import { Versions } from './versions.tsx'
 import './services.css'
+import { formatBytes } from '../../../../src/shared/base/units.ts'
 
 const TABS = { '': 'Overview', logs: 'Logs', history: 'History', versions: 'Versions', settings: 'Settings' }
 const PARENTS = [['Services', href('services')]] as const

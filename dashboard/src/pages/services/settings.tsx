@@ -1,11 +1,11 @@
 /** The main settings of a service. The values of variables are never shown: somebody may be looking at the screen. */
 import type { Service } from '../../../../src/shared/api-types/swarm.ts'
+import { formatBytes } from '../../../../src/shared/base/units.ts'
 import {
   ActionButton,
   Command,
   Copyable,
   Facts,
-  formatBytes,
   formatCores,
   formatTime,
   Section,

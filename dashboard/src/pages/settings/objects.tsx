@@ -2,11 +2,12 @@
 import type { ImageSummary } from '../../../../src/shared/api-types/images.ts'
 import type { NetworkResource } from '../../../../src/shared/api-types/networks.ts'
 import type { Config, Secret, TaskSpec } from '../../../../src/shared/api-types/swarm.ts'
+import { formatBytes } from '../../../../src/shared/base/units.ts'
 import { api } from '../../api.ts'
 import { href, useParam } from '../../app/router.ts'
 import { useServices } from '../../data/cluster.ts'
 import { useLive } from '../../data/live.ts'
-import { ActionButton, ActionDialog, Ago, compareNames, Empty, formatBytes, Loaded } from '../../ui/index.ts'
+import { ActionButton, ActionDialog, Ago, compareNames, Empty, Loaded } from '../../ui/index.ts'
 import { Section, Table, type Column } from '../../ui/index.ts'
 
 const LISTED_USERS = 4

@@ -1,11 +1,12 @@
 /** The section of the settings for the permissions that admins grant to stacks. */
 import { useState } from 'preact/hooks'
 import { GRANTS, STACK_ACCOUNT, STACK_GRANT_NAMES, type UserJson } from '../../../../src/shared/api-types/users.ts'
+import { formatBytes } from '../../../../src/shared/base/units.ts'
 import { api } from '../../api.ts'
 import { useParam } from '../../app/router.ts'
 import { useLive } from '../../data/live.ts'
 import { useMay } from '../../data/user.ts'
-import { ActionButton, ActionDialog, Empty, Field, formatBytes, Section, Table, type Column } from '../../ui/index.ts'
+import { ActionButton, ActionDialog, Empty, Field, Section, Table, type Column } from '../../ui/index.ts'
 import { parseWords, toFlags, useForm } from './form.ts'
 
 const stackOf = ({ ID }: UserJson): string => ID.slice(STACK_ACCOUNT.length)

@@ -3,11 +3,11 @@ import type { Problem } from '../../../../src/shared/api-types/status.ts'
 import type { Service } from '../../../../src/shared/api-types/swarm.ts'
 import type { SwarmVolume } from '../../../../src/shared/api-types/volumes.ts'
 import { BUILT_PREFIX, formatBuiltImage } from '../../../../src/shared/releases/built-images.ts'
+import { formatBytes } from '../../../../src/shared/base/units.ts'
 import { href } from '../../app/router.ts'
 import {
   compareNames,
   describeService,
-  formatBytes,
   formatImage,
   formatList,
   serviceNameOf,

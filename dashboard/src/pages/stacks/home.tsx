@@ -4,6 +4,7 @@ import type { Problem } from '../../../../src/shared/api-types/status.ts'
 import type { Service } from '../../../../src/shared/api-types/swarm.ts'
 import type { SwarmVolume } from '../../../../src/shared/api-types/volumes.ts'
 import { STACK_LABEL } from '../../../../src/shared/base/stack-labels.ts'
+import { formatBytes } from '../../../../src/shared/base/units.ts'
 import { href, navigate, useParam } from '../../app/router.ts'
 import { useVolumes } from '../../data/cluster.ts'
 import { useLive } from '../../data/live.ts'
@@ -159,7 +160,7 @@ const VOLUME_COLUMNS: readonly ui.Column<SwarmVolume>[] = [
     title: 'Protection',
     cell: (volume) => <ui.State tone={volume.HasCurrentBackup ? 'ok' : 'warning'}>{formatRisk(volume)}</ui.State>,
   },
-  { title: 'Size', number: true, wideOnly: true, cell: ({ Size }) => Size >= 0 && ui.formatBytes(Size) },
+  { title: 'Size', number: true, wideOnly: true, cell: ({ Size }) => Size >= 0 && formatBytes(Size) },
 ]
 
 function Data({ volumes }: { readonly volumes: readonly SwarmVolume[] }) {

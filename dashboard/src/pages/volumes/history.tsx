@@ -10,6 +10,7 @@ import {
   type VolumeHistoryEntry,
 } from '../../../../src/shared/api-types/volume-history.ts'
 import type { SwarmVolume } from '../../../../src/shared/api-types/routes/volumes.ts'
+import { formatBytes } from '../../../../src/shared/base/units.ts'
 import { api } from '../../api.ts'
 import { href, navigate, useParam } from '../../app/router.ts'
 import { useNodes } from '../../data/cluster.ts'
@@ -20,7 +21,6 @@ import {
   Ago,
   Empty,
   Field,
-  formatBytes,
   formatList,
   formatTime,
   Loaded,

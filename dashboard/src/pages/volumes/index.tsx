@@ -3,6 +3,7 @@ import type { BackupStatus } from '../../../../src/shared/api-types/backups.ts'
 import type { Problem } from '../../../../src/shared/api-types/status.ts'
 import { formatLoss, type VolumeHistory, type VolumeLoss } from '../../../../src/shared/api-types/volume-history.ts'
 import type { SwarmVolume } from '../../../../src/shared/api-types/volumes.ts'
+import { formatBytes } from '../../../../src/shared/base/units.ts'
 import type { PageProps } from '../../app/pages.ts'
 import { href } from '../../app/router.ts'
 import { useStatus } from '../../data/cluster.ts'
@@ -12,7 +13,6 @@ import {
   Ago,
   compareNames,
   Empty,
-  formatBytes,
   formatList,
   Loaded,
   Notice,

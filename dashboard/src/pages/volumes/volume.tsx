@@ -4,21 +4,11 @@ import { formatLoss, LOSS_OBSTACLES } from '../../../../src/shared/api-types/vol
 import type { VolumeHistoryEntry, VolumeLoss } from '../../../../src/shared/api-types/volume-history.ts'
 import type { SwarmVolume } from '../../../../src/shared/api-types/volumes.ts'
 import { ownerOf } from '../../../../src/shared/base/stack-labels.ts'
+import { formatBytes } from '../../../../src/shared/base/units.ts'
 import { href, useParam } from '../../app/router.ts'
 import { useStatus } from '../../data/cluster.ts'
 import { useMay } from '../../data/user.ts'
-import {
-  ActionButton,
-  Ago,
-  Empty,
-  Facts,
-  formatBytes,
-  formatSentence,
-  Notice,
-  Page,
-  Problems,
-  Section,
-} from '../../ui/index.ts'
+import { ActionButton, Ago, Empty, Facts, formatSentence, Notice, Page, Problems, Section } from '../../ui/index.ts'
 import { BackupDialog, CancelDialog, MoveDialog, TestDialog } from './actions.tsx'
 import { Replicas } from './replicas.tsx'
 import { History } from './history.tsx'

@@ -1,6 +1,7 @@
 /**
  * Rewrites the constraints of services for the new nodes, and gives these the labels that the services ask for. Pure.
  */
+import { splitConstraint, type ConstraintParts } from '../../../shared/syntax/constraint.ts'
 import type { MigrationPlan, NamedMachine, NewService } from '../model.ts'
 import type { Planning } from './input.ts'
 
@@ -36,10 +37,8 @@ const constraintsOf = ({ spec }: NewService): readonly string[] => spec.TaskTemp
 const spreadKeysOf = ({ spec }: NewService): readonly string[] =>
   (spec.TaskTemplate?.Placement?.Preferences ?? []).map(({ Spread }) => Spread?.SpreadDescriptor ?? '')
 
-function parseConstraint(text: string): { readonly key: string; readonly operator: string; readonly value: string } {
-  const [, key = '', operator = '', value = ''] = /^\s*([^\s=!]+)\s*(==|!=)\s*(.*?)\s*$/.exec(text) ?? []
-  return { key, operator, value }
-}
+/** Swarm has accepted these constraints, so each has an operator. */
+const partsOf = (text: string): ConstraintParts => splitConstraint(text) ?? { key: '', operator: '==', value: '' }
 
 /** The labels of an engine can only be set in its configuration, so they become labels of the node. */
 const toNodeLabel = (key: string): string => key.replace(/^engine\.labels\./i, 'node.labels.')
@@ -50,7 +49,7 @@ function planLabels(
   services: readonly NewService[],
   nodes: Nodes,
 ): MigrationPlan['nodeLabels'] {
-  const constraintKeys = services.flatMap(constraintsOf).map((each) => parseConstraint(each).key)
+  const constraintKeys = services.flatMap(constraintsOf).map((each) => partsOf(each).key)
   const added = new Map<string, Readonly<Record<string, string>>>()
   for (const key of new Set([...constraintKeys, ...services.flatMap(spreadKeysOf)])) {
     const [, kind = '', name = ''] = LABEL.exec(key) ?? []
@@ -83,7 +82,7 @@ function withNewPlacement(planning: Planning, service: NewService, nodes: Nodes)
 }
 
 function rewriteConstraint({ survey }: Planning, constraint: string, nodes: Nodes): string {
-  const { key, operator, value } = parseConstraint(constraint)
+  const { key, operator, value } = partsOf(constraint)
   const field = FIELDS[key.toLowerCase()]
   const namesOneNode = field === 'id' || field === 'hostname' || field === 'address'
   if (!namesOneNode) return toNodeLabel(constraint)
@@ -108,7 +107,7 @@ function fitToNodes({ refuse }: Planning, service: NewService, candidates: reado
 
 /** A constraint that only the scheduler can evaluate, such as a subnet, counts as met. */
 function meets(node: NamedMachine, constraint: string): boolean {
-  const { key, operator, value } = parseConstraint(constraint)
+  const { key, operator, value } = partsOf(constraint)
   const actual = readKey(node, key)
   const isSubnet = key.toLowerCase() === 'node.ip' && value.includes('/')
   if (actual === undefined || isSubnet) return true

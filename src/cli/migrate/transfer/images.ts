@@ -1,7 +1,7 @@
 /** Gives each new service the very image that its old tasks run: from its registry if possible, and else as a copy. */
 import type { ImageInspect } from '../../../shared/api-types/images.ts'
 import { failedPrecondition } from '../../../shared/base/errors.ts'
-import { taggedImage } from '../../../shared/syntax/image-reference.ts'
+import { familiar, repositoryOf, tagIn } from '../../../shared/syntax/image-reference.ts'
 import type { EngineClient } from '../../client.ts'
 import { allEnded, finish, isLive, listTasks, unlessMissing, waitFor, type Waiting } from '../calls.ts'
 import { createHelperService } from './helpers.ts'
@@ -32,19 +32,17 @@ const PULL_TIMEOUT_MS = 3_600_000
 /** A task with this command fails as soon as its node has the image. */
 const NO_PROGRAM = '/essaim-migration-runs-nothing'
 
-const repositoryOf = (image: string): string => taggedImage(image.replace(/@.*/, '')).replace(/:[^:/]*$/, '')
-
 export async function chooseImage(access: ImageAccess, { spec, tasks }: OldService): Promise<ImageChoice> {
   const { source } = access
   const written = containerOf(spec).Image ?? ''
   // Compose names an image by its id once its tag has gone to another.
-  const name = /^sha256:/.test(written) ? `${spec.Name?.toLowerCase()}:latest` : taggedImage(written.replace(/@.*/, ''))
+  const name = /^sha256:/.test(written) ? `${spec.Name?.toLowerCase()}:latest` : tagIn(written)
   const { node = source.firstId, container } = tasks[0] ?? {}
   const local = await source
     .find(node)
     ?.json<ImageInspect>('GET', `/images/${container?.Image ?? written}/json`)
     .catch(unlessMissing)
-  const pulled = local?.RepoDigests.find((each) => repositoryOf(each) === repositoryOf(name))
+  const pulled = local?.RepoDigests.find((each) => repositoryOf(familiar(each)) === repositoryOf(name))
   const pinned = written.includes('@') ? written : pulled?.replace(/.*@/, () => `${name}@`)
   const reference = pinned ?? name
   // A tag in the registry may stand for another version than Docker's.

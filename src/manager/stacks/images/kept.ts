@@ -9,11 +9,12 @@ import {
 } from '../../../../proto/gen/objects.ts'
 import { ADMIN } from '../../../shared/access/index.ts'
 import { imagesIn } from '../../../shared/service-spec/lookups.ts'
-import { digestIn, toUploadScope } from '../../../shared/releases/built-images.ts'
+import { toUploadScope } from '../../../shared/releases/built-images.ts'
 import { listUploadDigests } from '../../../shared/releases/uploads.ts'
 import { isEffective } from '../../facts/effective-releases.ts'
 import type { ReadView } from '../../store/index.ts'
 import type { ReleaseInputs } from '../../../shared/api-types/releases.ts'
+import { digestIn } from '../../../shared/syntax/image-reference.ts'
 import { listKeepingManagers, listKeepingWorkers, listRunners } from './nodes.ts'
 import { toWorkKey } from './work.ts'
 

@@ -2,9 +2,9 @@
 import { isDeepStrictEqual } from 'node:util'
 import { ReleaseState, type ImageBuild, type Release } from '../../../../proto/gen/objects.ts'
 import { imagesIn } from '../../../shared/service-spec/lookups.ts'
+import { digestIn } from '../../../shared/syntax/image-reference.ts'
 import { isJobMode } from '../../facts/service-state.ts'
 import type { ReadView, Store } from '../../store/index.ts'
-import { digestIn } from '../../../shared/releases/built-images.ts'
 import { listSpare } from './kept.ts'
 
 /** Updates `lostImages` in each release whose list has changed, with one transaction per release. */

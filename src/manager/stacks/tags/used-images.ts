@@ -1,6 +1,6 @@
 /** Lists the images whose tags the daily check looks up. */
 import type { Service } from '../../../../proto/gen/objects.ts'
-import { canonical, isClusterImage } from '../../../shared/syntax/image-reference.ts'
+import { isClusterImage, registryOf } from '../../../shared/syntax/image-reference.ts'
 import { parsePolicies } from '../../automation/policy.ts'
 import { isPreview } from '../../facts/previews.ts'
 import { containerOf } from '../../facts/service-state.ts'
@@ -54,7 +54,7 @@ function listBases(view: ReadView, stack: string, services: readonly Service[]):
   return bases
     .filter(([name, reference]) => !name.includes('@') && !isClusterImage(reference))
     .map(([name, reference]) => {
-      const [domain = ''] = canonical(name).split('/')
+      const domain = registryOf(name)
       return { reference, isBase: true, registryAuth: logins.get(domain) ?? '' }
     })
 }

@@ -1,5 +1,6 @@
 /** Effects on the files that come from a project's directory. */
 import { SEED_DIRECTORY } from '../../api-types/seeds.ts'
+import { quoteWord } from '../../syntax/shell.ts'
 import { defineEffect } from '../definition.ts'
 
 const describeKeptVersions = (volume: string): string =>
@@ -109,7 +110,7 @@ export const PROJECT_FILE_EFFECTS = {
     risk: 'not-applied',
     describe: ({ directory, files }) =>
       `these files of ${directory} are not sent, because git does not track them: ${files}. ` +
-      `To send them, add them to git, or use --untracked ${directory}=ship`,
+      `To send them, add them to git, or use --untracked ${quoteWord(directory)}=ship`,
   }),
 
   'unsent-databases': defineEffect<{ directory: string; files: string }>({

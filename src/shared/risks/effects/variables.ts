@@ -1,5 +1,6 @@
 /** Effects on variables. They have only names, never values. A key is a name with its env file: see `toFileKey`. */
 import { DOT_ENV, formatFileKeys, formatNames } from '../../api-types/stack-variables.ts'
+import { quoteWord } from '../../syntax/shell.ts'
 import { defineEffect } from '../definition.ts'
 
 /** How the values from the user's machine differ from those of the running release. */
@@ -43,7 +44,7 @@ export const VARIABLE_EFFECTS = {
     id: ({ envFile }) => `unread-env-file:${envFile}`,
     describe: ({ envFile, names }) =>
       `the running release has ${formatNames(names)} from ${envFile}, which this one does not read. ` +
-      `To keep these values, deploy with "essaim compose --env-file ${envFile} up -d"`,
+      `To keep these values, deploy with "essaim compose --env-file ${quoteWord(envFile)} up -d"`,
   }),
 
   'empty-variables': defineEffect<{ stack: string; names: readonly string[] }>({
@@ -145,7 +146,7 @@ export const VARIABLE_EFFECTS = {
     risk: 'not-applied',
     describe: ({ variablesOf, envFile, names }) =>
       `${envFile} does not get the stack's ${formatNames(names)}, which may be meant for another service; ` +
-      `if it should, use "essaim stack env set ${variablesOf} --for ${envFile} NAME=value"`,
+      `if it should, use "essaim stack env set ${variablesOf} --for ${quoteWord(envFile)} NAME=value"`,
   }),
 
   'kept-variables': defineEffect<{ release: number; names: readonly string[] }>({

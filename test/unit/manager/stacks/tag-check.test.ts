@@ -7,7 +7,7 @@ import { unavailable } from '../../../../src/shared/base/errors.ts'
 import { FEATURE_LEVEL } from '../../../../src/shared/base/feature-level.ts'
 import { silentLogger } from '../../../../src/shared/base/logger.ts'
 import { IMAGE_LABEL } from '../../../../src/shared/base/stack-labels.ts'
-import { digestIn } from '../../../../src/shared/releases/built-images.ts'
+import { digestIn } from '../../../../src/shared/syntax/image-reference.ts'
 import { at, toDesired } from '../../../sim/tag-scene.ts'
 import { Leader } from '../automation/leader.ts'
 

@@ -30,7 +30,7 @@ test('volumes of one name on two nodes stay apart, and the service mounts that o
   })
   assert.deepEqual(services['db']!['volumes'], ['data-2:/d'])
   assert.deepEqual(project['volumes'], { 'data-2': { external: true } })
-  assert.match(script, /^fill_volumes 'volumes\/2.tar.gz' '--volume=data-2:\/volume-data'$/m)
+  assert.match(script, /^fill_volumes volumes\/2.tar.gz --volume=data-2:\/volume-data$/m)
   assert.deepEqual(notes, ['data: the volumes of further replicas are loaded, but not mounted.'])
 })
 
@@ -127,7 +127,7 @@ test("a volume becomes the project's directory again, even if the export has one
   assert.deepEqual(services['web']!['volumes'], [
     { type: 'bind', source: './volumes/db', target: '/0', bind: { create_host_path: false } },
   ])
-  assert.match(script, /^fill_volumes 'essaim-export\/volumes\/1.tar.gz' /m)
+  assert.match(script, /^fill_volumes essaim-export\/volumes\/1.tar.gz /m)
 })
 
 test("a directory stays a volume if a deployer could reach the admin's files through its name", () => {

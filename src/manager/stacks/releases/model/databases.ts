@@ -2,7 +2,7 @@
 import type { ServiceSpec } from '../../../../../proto/gen/objects.ts'
 import { BUILT_PREFIX } from '../../../../shared/releases/built-images.ts'
 import { findServiceDatabase } from '../../../../shared/service-spec/databases.ts'
-import { canonical, splitReference } from '../../../../shared/syntax/image-reference.ts'
+import { canonical, splitReference, withoutDigest } from '../../../../shared/syntax/image-reference.ts'
 import { containerOf } from '../../../facts/service-state.ts'
 import type { ReadView } from '../../../store/index.ts'
 import { listPlaces } from '../../../volumes/index.ts'
@@ -11,7 +11,7 @@ import { sharesData } from './specs.ts'
 export const imageOf = (spec: ServiceSpec | undefined): string => containerOf(spec)?.image ?? ''
 
 /** Returns the image without its digest, for messages. */
-export const formatImage = (spec: ServiceSpec | undefined): string => imageOf(spec).replace(/@.*/, '')
+export const formatImage = (spec: ServiceSpec | undefined): string => withoutDigest(imageOf(spec))
 
 /**
  * Returns true if both specs run a known database on the same files, with different images.

@@ -4,7 +4,7 @@
  */
 import type { Service } from '../../../../../proto/gen/objects.ts'
 import { nameOf } from '../../../../shared/service-spec/lookups.ts'
-import { repositoryOf } from '../../../../shared/service-spec/databases.ts'
+import { repositoryOf } from '../../../../shared/syntax/image-reference.ts'
 import { withReplicaHostname } from '../../../identity/index.ts'
 import { containerOf } from '../../../facts/service-state.ts'
 import { listServices } from '../../../facts/stack-index.ts'

@@ -1,8 +1,7 @@
 /** Decides how long a release waits for a best-effort restore point. See docs/design/releases.md#restore-points. */
 import { PointGoal, type ReleasePoint, type ReleaseService } from '../../../../../proto/gen/objects.ts'
-import { digestIn } from '../../../../shared/releases/built-images.ts'
 import { hasData } from '../../../../shared/service-spec/service-data.ts'
-import { isClusterImage } from '../../../../shared/syntax/image-reference.ts'
+import { digestIn, isClusterImage } from '../../../../shared/syntax/image-reference.ts'
 import { MAX_AWAITED_PAUSE_MS } from '../../../../shared/volumes/volume-limits.ts'
 import { imageOf } from '../model/databases.ts'
 import { contentOf, listReleases } from '../model/records.ts'

@@ -2,6 +2,7 @@
 import { ReleaseOrigin, ReleaseState, type Service, type ServiceSpec } from '../../../../../../proto/gen/objects.ts'
 import { nameOf } from '../../../../../shared/service-spec/lookups.ts'
 import type { ReleaseChange } from '../../../../../shared/api-types/releases.ts'
+import { withoutDigest } from '../../../../../shared/syntax/image-reference.ts'
 import type { ReadView } from '../../../../store/index.ts'
 import { imageOf } from '../../model/databases.ts'
 import type { Draft } from '../draft.ts'
@@ -35,7 +36,7 @@ export function askAboutManualChanges(draft: Draft, existing: readonly Service[]
       const released = baseline?.specs.get(change.Name)
       // With nothing to compare, any of the fields may have been set by hand.
       if (current === undefined || released === undefined) return plannedFields
-      const changesSinceRelease = listFieldChanges(view, withoutDigest(released), withoutDigest(current))
+      const changesSinceRelease = listFieldChanges(view, unpinned(released), unpinned(current))
       const manualFields = new Set(listFields({ ...change, Fields: changesSinceRelease }))
       return plannedFields.filter((field) => manualFields.has(field))
     })
@@ -50,8 +51,7 @@ function findBaseline(baselines: readonly Baseline[], field: string): Baseline |
 }
 
 /** An automatic image update changes only the digest. */
-const withoutDigest = (spec: ServiceSpec): ServiceSpec =>
-  withContainer(spec, { image: imageOf(spec).replace(/@.*/, '') })
+const unpinned = (spec: ServiceSpec): ServiceSpec => withContainer(spec, { image: withoutDigest(imageOf(spec)) })
 
 /** Returns the newest first. */
 function listBaselines(view: ReadView, stack: string): readonly Baseline[] {
