@@ -5,10 +5,9 @@ import acme from 'acme-client'
 import type { AcmeAccount } from '../../../proto/gen/objects.ts'
 import type { Clock } from '../../shared/base/clock.ts'
 import { failedPrecondition, unavailable, type EssaimError } from '../../shared/base/errors.ts'
+import { parseRetryAfterMs } from '../../shared/base/retry-after.ts'
 import { webRequest, type WebReply } from '../../shared/base/web-request.ts'
 
-/** The longest rate limit of Let's Encrypt lasts a week. A longer Retry-After is shortened to that. */
-const MAX_RETRY_AFTER_MS = 7 * 24 * 3_600_000
 const PROBLEM_PREFIX = 'urn:ietf:params:acme:error:'
 
 export interface AuthorityOptions {
@@ -84,15 +83,6 @@ export function refusal(document: unknown): EssaimError {
 function parseProblem(document: unknown): { readonly type: string; readonly detail: string | undefined } {
   const { type, detail } = (document ?? {}) as Record<string, unknown>
   return { type: String(type).replace(PROBLEM_PREFIX, ''), detail: typeof detail === 'string' ? detail : undefined }
-}
-
-/** Reads seconds or a date (RFC 9110, 10.2.3). A date is compared with the server's clock, if the reply has it. */
-export function parseRetryAfterMs(headers: WebReply['headers'], nowMs: number): number {
-  const value = headers['retry-after'] ?? ''
-  const waitMs = /^\d+$/.test(value)
-    ? Number(value) * 1000
-    : Date.parse(value) - (Date.parse(headers.date ?? '') || nowMs)
-  return waitMs > 0 ? Math.min(waitMs, MAX_RETRY_AFTER_MS) : 0
 }
 
 /** Returns a new ECDSA P-256 key as PEM. */

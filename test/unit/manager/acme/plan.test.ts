@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { AcmeAccount, AcmeCertificate, AcmeFailure, AcmeSettings } from '../../../../proto/gen/objects.ts'
-import { parseRetryAfterMs } from '../../../../src/manager/acme/authority.ts'
+import { parseRetryAfterMs } from '../../../../src/shared/base/retry-after.ts'
 import {
   chargeOrder,
   countFailure,
