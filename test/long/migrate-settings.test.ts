@@ -153,15 +153,16 @@ test('they see the same after the first deployment, which keeps the constraint a
   assert.match(await laptop.succeed(deploy), /Nothing to change/)
 })
 
-test("docker's client keeps the constraint too, until the user runs the command of the warning", async () => {
+test("docker's client keeps the constraint too, until the user removes it", async () => {
   // The release has made the migration's constraint its own.
   await laptop.succeed('essaim stack rollback shop')
   const file = join(directory, 'stack.yaml')
   writeFileSync(file, `{ version: '3.8', services: { app: { image: 'box:1', volumes: ['${directory}:/site'] } } }`)
   const deploy = () => m1.tryDocker('stack', 'deploy', '--compose-file', file, 'shop')
-  const { stderr } = await deploy()
+  assert.equal((await deploy()).status, 0)
   assert.match(await readConstraints(), /node.id ==/)
-  await laptop.succeed(`${/"(essaim service update .*)"/.exec(stderr)?.[1]} --detach`)
+  const constraint = /node.id == \w+/.exec(await readConstraints())?.[0]
+  await laptop.succeed(`essaim service update --detach --constraint-rm '${constraint}' shop_app`)
   assert.equal((await deploy()).status, 0)
   assert.doesNotMatch(await readConstraints(), /node.id/)
 })

@@ -16,12 +16,6 @@ import {
 import { containerOf } from '../facts/service-state.ts'
 import { withFileRules } from '../task-rules/exit-marks.ts'
 
-interface KeptAdditions {
-  readonly spec: ServiceSpec
-  /** One for each addition, with the command that gives it up. */
-  readonly warnings: readonly string[]
-}
-
 /** Gives a new service the traits of a release's service, if it was a service of a Compose project. */
 export function withMigratedTraits(service: Service): Service {
   const isFromCompose = service.spec?.annotations?.labels[HOSTNAMES_LABEL] !== undefined
@@ -30,29 +24,20 @@ export function withMigratedTraits(service: Service): Service {
 }
 
 /** Returns `next` with the additions of `current` that it would drop unknowingly. */
-export function keepMigratedData(current: ServiceSpec | undefined, next: ServiceSpec): KeptAdditions {
+export function keepMigratedData(current: ServiceSpec | undefined, next: ServiceSpec): ServiceSpec {
   const { annotations, task } = next
   const container = containerOf(next)
-  if (!current || !annotations || !task || !container) return { spec: next, warnings: [] }
+  if (!current || !annotations || !task || !container) return next
   const constraints = listDroppedConstraints(current, next)
   const volumes = listDroppedVolumes(current, next)
-  if (constraints.length + volumes.length === 0) return { spec: next, warnings: [] }
+  if (constraints.length + volumes.length === 0) return next
 
   const volumeEntries = volumes.map(({ source, target }) => formatAddedVolume(source, target))
   const labels = { ...annotations.labels, ...toAdditionLabels(constraints, volumeEntries) }
   const placement = Placement.create({ ...task.placement, constraints: [...constraintsOf(next), ...constraints] })
   const otherMounts = container.mounts.filter((mount) => !volumes.some((volume) => hasSameTarget(mount, volume)))
   const runtime = { $case: 'container', value: { ...container, mounts: [...otherMounts, ...volumes] } } as const
-  const warn = (addition: string, flag: string): string =>
-    `${annotations.name} keeps ${addition}, which "essaim migrate" has added for its data. ` +
-    `Write that in your file, or give it up with "essaim service update ${flag} ${annotations.name}"`
-  return {
-    spec: { ...next, annotations: { ...annotations, labels }, task: { ...task, placement, runtime } },
-    warnings: [
-      ...constraints.map((each) => warn(`the constraint ${each}`, `--constraint-rm '${each}'`)),
-      ...volumes.map(({ source, target }) => warn(`the volume ${source} at ${target}`, `--mount-rm ${target}`)),
-    ],
-  }
+  return { ...next, annotations: { ...annotations, labels }, task: { ...task, placement, runtime } }
 }
 
 const constraintsOf = (spec: ServiceSpec): readonly string[] => spec.task?.placement?.constraints ?? []

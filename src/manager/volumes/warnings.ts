@@ -26,6 +26,7 @@ import { findServerWithoutVolume } from './unnamed-databases.ts'
 const nameOf = ({ spec }: Service): string => spec?.annotations?.name ?? ''
 const listWritten = ({ spec }: Service): readonly Mount[] =>
   trackedMounts(spec?.task).filter(({ readOnly }) => !readOnly)
+const commandOf = ({ spec }: Service): unknown => [containerOf(spec)?.command, containerOf(spec)?.args]
 const listSources = (mounts: readonly Mount[]): string => mounts.map(({ source }) => source).join(', ')
 
 /** Returns the mounts in which the service keeps a database that no second server may use. */
@@ -165,7 +166,9 @@ function warnOfSecondWriters(view: ReadView, service: Service, guarded: readonly
         `service ${nameOf(server)} has a database in volume ${source}, and only one server at a time can use it; ` +
         `if you have renamed the service, remove the old one: essaim service rm ${nameOf(server)}`
       )
+    // A worker or a cron job shares the files of its application, and has another command.
     const isTwin = (other: Service): boolean =>
+      isDeepStrictEqual(commandOf(other), commandOf(service)) &&
       listWritten(other).some((each) => each.source === source && each.target === target) &&
       listImageVolumes(view, other).includes(target)
     const twin = server ? undefined : others.find(isTwin)

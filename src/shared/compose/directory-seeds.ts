@@ -89,8 +89,6 @@ function planUploads(subject: Subject, exists: boolean, chosen: SeedChoice): rea
   const refusal = findFilesProblem(subject, files, exists)
   if (refusal !== undefined) conversion.refuse(first.place, refusal)
   else if (!exists) conversion.notePath(describeNewVolumes(files), volume.name)
-  else if (files.copied.length > 0)
-    conversion.report({ kind: 'conditional-copy', directory: volume.name, volume: volume.volume }, first.place)
 
   const { manifest, unsent } = describeDirectory(conversion, source, files.shipped)
   const copied = new Set(files.copied)

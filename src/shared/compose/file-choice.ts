@@ -106,7 +106,7 @@ function requireOnly(
     toSafeText(input.formatCommand(paths.flatMap((path) => [options.fileFlag ?? '-c', toShortPath(options, path)])))
   const lines = [
     `Docker Compose would use ${formatPaths(options, others)}, which may be meant only for development.`,
-    'Nothing was changed. Run one of these commands; later deployments keep your choice:',
+    'Nothing was changed. Run one of these commands; the stack remembers the files that you deploy:',
     `  ${toCommand(ofCompose)}`,
     `  ${toCommand([file])}`,
   ]

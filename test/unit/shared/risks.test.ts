@@ -31,13 +31,13 @@ test('no file defines an effect of another file again, which could turn a questi
 
 test('an effect becomes a question, a warning or a note in the history, as its risk says', () => {
   const leftover: ReleaseEffect = { kind: 'leftover', type: 'network', name: 'old' }
-  const created: ReleaseEffect = { kind: 'new-host-directory', path: '/srv', node: 'm1' }
-  const { questions, warnings, notes } = assessEffects([created, leftover, LOST_DOMAIN, leftover])
+  const written: ReleaseEffect = { kind: 'remaining-writes', failedRelease: 3 }
+  const { questions, warnings, notes } = assessEffects([written, leftover, LOST_DOMAIN, leftover])
   assert.deepEqual(
     questions.map(({ Risk, ID }) => [Risk, ID]),
     [['outage', 'lost-domain:shop.test']],
   )
-  assert.deepEqual(notes, ['/srv is created on the node m1'])
+  assert.deepEqual(notes, ['what the failed release 3 has written stays in place'])
   assert.deepEqual(warnings, ['network old is not in the file; --prune removes it', ...notes])
 })
 

@@ -58,11 +58,6 @@ export const HOST_DIRECTORY_EFFECTS = {
       `give it a constraint for one of them, or, ${SHARED_ADVICE}`,
   }),
 
-  'new-host-directory': defineEffect<{ path: string; node: string }>({
-    risk: 'tied-to-node',
-    describe: ({ path, node }) => `${path} is created on the node ${node}`,
-  }),
-
   'tied-by-host-directory': defineEffect<{ service: string; node: string; paths: readonly string[] }>({
     risk: 'tied-to-node',
     describe: ({ service, node, paths }) =>

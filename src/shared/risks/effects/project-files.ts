@@ -119,11 +119,6 @@ export const PROJECT_FILE_EFFECTS = {
       `these files of ${directory} are not sent, because a release never replaces a database: ${files}`,
   }),
 
-  'conditional-copy': defineEffect<{ directory: string; volume: string }>({
-    risk: 'not-applied',
-    describe: ({ directory, volume }) => `${directory} is copied only if the volume ${volume} is still empty`,
-  }),
-
   'skipped-build': defineEffect<{ image: string; reason: string }>({
     risk: 'not-applied',
     describe: ({ image, reason }) => `the image ${image} is used: ${reason}`,

@@ -35,9 +35,6 @@ export const VARIABLE_EFFECTS = {
     describe: (facts) => `${describeLocalValues(facts)}. A script can always pass --confirm local-variables`,
   }),
 
-  /** Local values that are no sign of a mistake, such as those of a first release. */
-  'expected-local-variables': defineEffect<LocalValues>({ risk: 'side-effect', describe: describeLocalValues }),
-
   'unread-env-file': defineEffect<{ envFile: string; names: readonly string[] }>({
     risk: 'wrong-variables',
     when: "the running release's `--env-file` is forgotten",

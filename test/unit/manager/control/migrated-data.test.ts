@@ -16,21 +16,19 @@ const MIGRATED = toSpec([PIN], [VOLUME], LABELS)
 
 test('a file that knows nothing of what a migration has added keeps it', () => {
   for (const mounts of [[], [{ type: MountType.VOLUME, target: '/data/' }]]) {
-    const { spec, warnings } = keepMigratedData(MIGRATED, toSpec([], mounts))
-    assert.deepEqual(spec, MIGRATED)
-    assert.match(warnings.join(), /--constraint-rm 'node.id == n1' shop_db.*--mount-rm \/data shop_db/)
+    assert.deepEqual(keepMigratedData(MIGRATED, toSpec([], mounts)), MIGRATED)
   }
 })
 
 test('what an update has removed does not come back with the next deployment', () => {
   const updated = toSpec([], [], LABELS)
-  assert.deepEqual(keepMigratedData(MIGRATED, updated).spec, updated)
-  assert.deepEqual(keepMigratedData(updated, toSpec([], [])), { spec: toSpec([], []), warnings: [] })
+  assert.deepEqual(keepMigratedData(MIGRATED, updated), updated)
+  assert.deepEqual(keepMigratedData(updated, toSpec([], [])), toSpec([], []))
 })
 
 test('a file that has the additions, or its own mount in their place, stays as it is', () => {
   for (const mount of [VOLUME, { ...VOLUME, source: 'other' }, { ...VOLUME, target: '/new' }]) {
     const spec = toSpec([PIN], [mount])
-    assert.deepEqual(keepMigratedData(MIGRATED, spec), { spec, warnings: [] })
+    assert.deepEqual(keepMigratedData(MIGRATED, spec), spec)
   }
 })

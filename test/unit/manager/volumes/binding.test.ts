@@ -7,6 +7,7 @@ import { withClaim, withOwner } from '../../../../src/manager/volumes/mounts.ts'
 import { ManualClock } from '../../../kit/manual-clock.ts'
 import { node, service, storeWith, task, volume, type World } from './world.ts'
 import { volumeWarnings } from '../../../../src/manager/volumes/warnings.ts'
+import { withContainer } from '../../../../src/manager/stacks/releases/model/specs.ts'
 
 const db = service('db')
 const TWO = service('db', { sources: ['data', 'log'] })
@@ -248,13 +249,16 @@ test('a slot that starts empty on another node gives up its old volume', async (
 })
 
 test('a renamed database is warned of the old service, but a second user of an ordinary directory is not', async () => {
-  const warnings = async (imageVolumes: string): Promise<readonly string[]> => {
+  const warnings = async (imageVolumes: string, second = service('postgres')): Promise<readonly string[]> => {
     const tasks = [task(db, 1, { nodeId: 'a', status: { container: { imageVolumes } } })]
     const store = await storeWith({ services: [db], tasks, volumes: [volume('data@a', { db: [1] })] })
-    return store.view((view) => volumeWarnings(view, service('postgres')))
+    return store.view((view) => volumeWarnings(view, second))
   }
   assert.match((await warnings('/data')).join(), /^postgres: service db also writes to volume data/)
   assert.deepEqual(await warnings('/other'), [])
+  const cron = service('cron')
+  const spec = cron.spec && withContainer(cron.spec, { command: ['/cron.sh'] })
+  assert.deepEqual(await warnings('/data', { ...cron, spec }), [])
 })
 
 test("a global task keeps its own volume when that of a lost node is restored to the task's node", async () => {

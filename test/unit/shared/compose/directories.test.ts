@@ -141,7 +141,6 @@ describe('the files of a writable directory', () => {
     const running = after(release({ services, files, choice: 'copy' }))
     const again = release({ services, files, running: { ...running, filledVolumes: [] } })
     assert.deepEqual(sent(again), { copy: 'a' })
-    assert.match(again.warnings.join(), /only if the volume shop_dir-data is still empty/)
     assert.deepEqual(sent(release({ services, files, running })), {})
     const late = { services, files, running: after(release({ services })), choice: 'copy' } as const
     assert.throws(() => release(late), /is not copied, because the volume shop_dir-data is in use/)

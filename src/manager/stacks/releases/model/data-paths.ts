@@ -13,5 +13,5 @@ export function choosePaths(
   imageVolumes: readonly string[],
 ): AnonymousPaths {
   // A volume that an earlier `essaim migrate` has named covers its path, although the file does not have it.
-  return classifyPaths(keepMigratedData(current?.spec, spec).spec, imageVolumes)
+  return classifyPaths(keepMigratedData(current?.spec, spec), imageVolumes)
 }

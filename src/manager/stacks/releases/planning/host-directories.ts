@@ -274,7 +274,6 @@ class HomePlanner {
       if (createsItself) continue
       if (!directory.isWritable) draft.report({ kind: 'empty-host-directory', service, path })
       hostDirectories.push({ NodeID: home.id, Path: path, ...parseOwner(subject.spec) })
-      draft.report({ kind: 'new-host-directory', path, node })
     }
   }
 

@@ -154,7 +154,7 @@ test('once a stack has variables, a new or changed value from a local file needs
     toDeployment(team, { services, files: { '.env': local, 'tracked.env': tracked } })
   const first = await team.scene.plan(withFiles('DEBUG=hush'))
   assert.deepEqual(first.Questions, [])
-  assert.match(first.Warnings.join(), /not in git: DEBUG \(\.env\)/)
+  assert.deepEqual(first.Warnings, [])
   await team.scene.deploy(withFiles('DEBUG=hush'))
   await team.setVariables('admin', { KEY: 'k' })
   assert.deepEqual(await listQuestions(team, withFiles('DEBUG=hush\nKEY=mine\nMODE=dev', 'NEW=1')), [])

@@ -56,8 +56,7 @@ export function askAboutLocalValues(
   // Without a record, the leader cannot tell which of these values the running services already have.
   const isComparable = running !== undefined || listServices(view, stack).length === 0
   const asks = hasVariables ? isComparable : !isEmpty(replaced) && protectsUntracked(draft, desired)
-  const facts = { stack, ...all, hasRunningRecord: running !== undefined }
-  draft.report({ kind: asks ? 'local-variables' : 'expected-local-variables', ...facts })
+  if (asks) draft.report({ kind: 'local-variables', stack, ...all, hasRunningRecord: running !== undefined })
 }
 
 /**
