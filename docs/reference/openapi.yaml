@@ -6324,13 +6324,18 @@ components:
           description: "How far it is, or what it waits for: `2 of 3 tasks run`."
           type: string
         Crash:
-          description: "While the release is in progress: a task of the step that has crashed, and how. Its log has the details."
+          description: "While the release is in progress: a task of the step that has crashed, and how."
           type: object
           properties:
             TaskID:
               type: string
             Error:
               type: string
+            Lines:
+              description: "With `watch`, once they have been read: the last lines of its log, without passwords."
+              type: array
+              items:
+                type: string
           required:
             - TaskID
             - Error

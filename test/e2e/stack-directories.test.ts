@@ -140,7 +140,10 @@ test("only an admin's release creates a host directory, on one node, and through
 
   const deploy = 'essaim stack deploy files'
   await assert.rejects(inProject('files', toFiles(`${disk}-link/a`), deploy), /disk-link is a link/)
-  assert.match(await inProject('files', toFiles(`${disk}/a/b`), 'essaim stack diff files'), /stays on the node m1, because of \S+\/a\/b/)
+  assert.match(
+    await inProject('files', toFiles(`${disk}/a/b`), 'essaim stack diff files'),
+    /stays on the node m1, because of \S+\/a\/b/,
+  )
   assert.equal(existsSync(`${disk}/a`), false)
   assert.match(await inProject('files', {}, deploy), /files_web stays on the node m1/)
   await inTask('files_web', 'touch /data/upload')

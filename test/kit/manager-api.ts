@@ -93,7 +93,7 @@ export class ManagerApi implements AsyncDisposable {
       ...cluster.control,
       ...createStatusHandlers({ ...parts, faults: new Faults(parts) }),
       ...createMaintenanceHandlers(parts),
-      ...releaseHandlers({ ...parts, usage }),
+      ...releaseHandlers({ ...parts, usage, logs: { logs: () => Promise.resolve() } }),
       ...gitHandlers(parts),
       ...runHandlers({ ...parts, usage }),
       ...stopHandlers(parts),

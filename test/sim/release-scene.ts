@@ -358,8 +358,8 @@ export class ReleaseScene {
     return this.#json(ControlService.createRelease, this.#withEmptyData(stack))
   }
 
-  get({ Stack: stack, Number: number }: Pick<Release, 'Stack' | 'Number'>): Promise<Release> {
-    return this.#json(ControlService.getRelease, { stack, number, user: '' })
+  get({ Stack: stack, Number: number }: Pick<Release, 'Stack' | 'Number'>, watches = false): Promise<Release> {
+    return this.#json(ControlService.getRelease, { stack, number, user: '', watches })
   }
 
   cancel({ Stack: stack, Number: number }: Release): Promise<Release> {

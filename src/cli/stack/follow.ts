@@ -31,7 +31,7 @@ const isStartingServices = ({ Steps }: Release): boolean =>
  * @throws if the cluster does not respond for two minutes, or the user interrupts; conflict `action-incomplete`
  */
 export async function followRelease(cli: Cli, first: Release, following: Following): Promise<Release> {
-  const { quiet, waitSeconds = 0, crashes = new CrashLogs(cli) } = following
+  const { quiet, waitSeconds = 0, crashes = new CrashLogs() } = following
   const progress = quiet ? undefined : await createProgress(cli)
   const log = new BuildLog(cli)
   let release = first
@@ -56,13 +56,11 @@ export async function followRelease(cli: Cli, first: Release, following: Followi
       lastResponseMs = cli.now()
     } catch (error) {
       if (!cli.signal.aborted && !isRefusal(error) && cli.now() - lastResponseMs < PATIENCE_MS) continue
-      crashes.stop()
       progress?.end?.()
       cli.stderr.write(describeUnfinished(release))
       throw error
     }
   }
-  crashes.stop()
   progress?.end?.()
   return release
 }
@@ -133,12 +131,7 @@ function mayStillFail({ Kind, State }: ReleaseStep, { Steps }: Release): boolean
 }
 
 /** Shows a release that has started and, unless told otherwise, waits for it. Returns the exit status. */
-export async function showRelease(
-  cli: Cli,
-  started: Release,
-  options: OptionValues,
-  crashes = new CrashLogs(cli),
-): Promise<number> {
+export async function showRelease(cli: Cli, started: Release, options: OptionValues): Promise<number> {
   const quiet = options['quiet'] === true
   addToResult(cli, { Release: started })
   const goal = started.RollbackTo === undefined ? '' : `: back to release ${started.RollbackTo}`
@@ -149,6 +142,7 @@ export async function showRelease(
     cli.stderr.write(describeUnfinished(started))
     return 0
   }
+  const crashes = new CrashLogs()
   const waitSeconds = Number(options['waitTimeout'] ?? 0)
   const ended = await followRelease(cli, started, { quiet, waitSeconds, crashes })
   const hasShownLog = hasBuildFailed(ended) ? !quiet : crashes.hasShownLastLines(ended)

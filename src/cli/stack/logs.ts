@@ -1,6 +1,6 @@
 /** Reads and quotes what the builds and tasks of a release have written. */
 import { buffer } from 'node:stream/consumers'
-import type { Release, ReleaseStep } from '../../shared/api-types/releases.ts'
+import type { Release } from '../../shared/api-types/releases.ts'
 import { messageOf } from '../../shared/base/errors.ts'
 import type { Cli } from '../command.ts'
 import { toLines } from '../output/releases.ts'
@@ -17,12 +17,6 @@ const LAYER_ID = /^ ---> (Running in )?[\da-f]*$/
 const TIME_OF_DAY = /\d{1,2}:\d\d:\d\d([.,]\d+)?/g
 /** Seconds since 1970, or a smaller unit. Logs in JSON often have them. */
 const UNIX_TIME = /\b[12]\d{9}(\d{3})*(\.\d+)?\b/g
-
-interface Crash {
-  readonly service: string
-  readonly error: string
-  readonly lines: readonly string[]
-}
 
 /** Follows the one log that all builds of a release share. */
 export class BuildLog {
@@ -49,65 +43,27 @@ export class BuildLog {
   }
 }
 
-/**
- * Reads the log of each service's first crash. A release tolerates the crashes of a starting service for about a
- * minute, and the user should not have to wait that long for the reason.
- */
+/** Shows the first crash of each service. */
 export class CrashLogs {
-  readonly #cli: Cli
-  readonly #hide: (line: string) => string
-  readonly #stopped = new AbortController()
-  readonly #services = new Set<string>()
-  readonly #shown: Crash[] = []
-  #unshown: Crash[] = []
+  /** The shown lines, by service. */
+  readonly #shown = new Map<string, readonly string[]>()
 
-  /** @param hide removes passwords from a line */
-  constructor(cli: Cli, hide = (line: string): string => line) {
-    this.#cli = cli
-    this.#hide = hide
-  }
-
-  /** Returns the text that has arrived since the last call. Logs are read in the background, as a node may be slow. */
+  /** Returns the text for the crashes whose log has arrived since the last call. */
   takeNew({ Steps }: Release): string {
+    let text = ''
     for (const { Name, Crash } of Steps) {
-      if (Crash === undefined || this.#services.has(Name)) continue
-      this.#services.add(Name)
-      void this.#read(Name, Crash)
+      if (Crash?.Lines === undefined || this.#shown.has(Name)) continue
+      this.#shown.set(Name, Crash.Lines)
+      text += toLines([`${Name} has crashed: ${Crash.Error}`]) + quote(selectLastRun(Crash.Lines))
     }
-    const crashes = this.#unshown
-    this.#unshown = []
-    this.#shown.push(...crashes)
-    return crashes
-      .map(({ service, error, lines }) => toLines([`${service} has crashed: ${error}`]) + quote(selectLastRun(lines)))
-      .join('')
+    return text
   }
 
   /** Returns true if the last lines of the release's failed task only repeat a crash that the user has seen. */
   hasShownLastLines({ LastLines = [], Steps }: Release): boolean {
-    const failed = Steps.filter(({ State }) => State === 'failed').map(({ Name }) => Name)
-    const crashes = this.#shown.filter(({ service }) => failed.includes(service))
+    const crashes = Steps.flatMap(({ Name, State }) => (State === 'failed' ? [this.#shown.get(Name) ?? []] : []))
     const lastLines = new Set(LastLines.map(withoutTimes))
-    return lastLines.size > 0 && crashes.some(({ lines }) => lastLines.isSubsetOf(new Set(lines.map(withoutTimes))))
-  }
-
-  stop(): void {
-    this.#stopped.abort()
-  }
-
-  async #read(service: string, { TaskID, Error }: NonNullable<ReleaseStep['Crash']>): Promise<void> {
-    const lines = await this.#readLastLines(service, TaskID).catch((error: unknown) => [
-      `(its log cannot be read: ${messageOf(error)})`,
-    ])
-    this.#unshown.push({ service, error: Error, lines })
-  }
-
-  async #readLastLines(service: string, task: string): Promise<readonly string[]> {
-    const signal = AbortSignal.any([this.#stopped.signal, AbortSignal.timeout(LOG_TIMEOUT_MS)])
-    const query = { service: [service], task, tail: LAST_LINES }
-    const lines: string[] = []
-    for await (const { Lines = [] } of this.#cli.client().lines('GET /logs', { query, signal }))
-      lines.push(...Lines.map(({ Text }) => this.#hide(Text)))
-    return lines
+    return lastLines.size > 0 && crashes.some((lines) => lastLines.isSubsetOf(new Set(lines.map(withoutTimes))))
   }
 }
 

@@ -23,7 +23,7 @@ import { askForConsent } from './consent.ts'
 import { describeEnd, followRelease, isRefusal, showRelease } from './follow.ts'
 import { deployFromGit, GIT_OPTIONS } from './git.ts'
 import { withJsonResult, addToResult, warn, type ResultCli } from '../json-result.ts'
-import { CrashLogs, formatLastLines } from './logs.ts'
+import { formatLastLines } from './logs.ts'
 import {
   COMPOSE_FILE,
   CONFIRM,
@@ -315,15 +315,7 @@ export async function release(
     cli.stdout.write(`Nothing to change in ${stack}.\n`)
     return 0
   }
-  return showRelease(cli, started, options, await createCrashLogs(cli, request))
-}
-
-/** A program that cannot start often logs its arguments. */
-async function createCrashLogs(cli: Cli, request: Request): Promise<CrashLogs> {
-  if (!('Variables' in request) || request.Variables === undefined) return new CrashLogs(cli)
-  const { hidePasswords, listPasswords } = await import('../../shared/compose/variables/hide-values.ts')
-  const passwords = listPasswords(request.Variables)
-  return new CrashLogs(cli, (line) => hidePasswords(line, passwords))
+  return showRelease(cli, started, options)
 }
 
 /** Returns the plan, and the values of `--confirm` with the user's consent to repeat finished services. */

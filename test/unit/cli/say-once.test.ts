@@ -16,10 +16,14 @@ function createCli(client: object = {}) {
 
 /** Returns the output of a release whose service first crashes with one line, and at last with others. */
 async function showFailure(firstLine: string, LastLines: readonly string[]): Promise<string> {
-  const step = { Kind: 'update', Name: 'shop_web', State: 'running', Crash: { TaskID: 't', Error: 'it exited' } }
+  const step = {
+    Kind: 'update',
+    Name: 'shop_web',
+    State: 'running',
+    Crash: { TaskID: 't', Error: 'it exited', Lines: [firstLine] },
+  }
   const running = { Stack: 'shop', Number: 1, State: 'running', Changes: [], Notes: [], Steps: [step] }
   const { cli, read } = createCli({
-    lines: () => Readable.from([{ Lines: [{ Text: firstLine }] }]),
     call: () =>
       Promise.resolve({
         ...running,

@@ -10,7 +10,7 @@ import type {
   StackPurge,
 } from '../../../../proto/gen/releases.ts'
 import { findDeployer, mayDeploy, maySee, refusal } from '../../../shared/access/index.ts'
-import { endsWithin, type Clock } from '../../../shared/base/clock.ts'
+import { endsWithin } from '../../../shared/base/clock.ts'
 import { readDate } from '../../../shared/base/dates.ts'
 import { conflict, invalidArgument, notFound, permissionDenied } from '../../../shared/base/errors.ts'
 import type { Random } from '../../../shared/base/random.ts'
@@ -43,12 +43,12 @@ import { describeKeptValues } from './model/kept-values.ts'
 import { findRunningContent, readRecord } from './model/variable-record.ts'
 import { actorOf } from './model/writes.ts'
 import { discardPulls, recordVersions } from './model/tags.ts'
+import { CrashLines } from './crash-lines.ts'
+import { type LogAccess } from './running/last-lines.ts'
 
-export interface ReleaseHandlerParts {
+export interface ReleaseHandlerParts extends LogAccess {
   /** The unfiltered store. The handlers check the user's permissions themselves. */
   readonly store: Store
-  /** The machine's clock. */
-  readonly clock: Clock
   readonly random: Random
   readonly usage: Pick<ClusterUsage, 'reports' | 'samples'>
   /** Records that a commit has become a release, in the release's transaction. It throws to refuse the release. */
@@ -71,10 +71,14 @@ const reply = (value: unknown): ReleaseReply => ({ json: JSON.stringify(value) }
 export function releaseHandlers(parts: ReleaseHandlerParts) {
   const { store } = parts
   const watchers = new Waiters<ReleaseSelector>()
+  const crashLines = new CrashLines(parts)
   const show = (selector: Omit<ReleaseSelector, 'user'>, call: CallContext): ReleaseReply =>
-    store.view((view) =>
-      reply(toReleaseJson(view, findRelease(view, selector, call), permissionsOf(view, selector, call).deploys)),
-    )
+    store.view((view) => {
+      const release = findRelease(view, selector, call)
+      const { deploys } = permissionsOf(view, selector, call)
+      const shown = toReleaseJson(view, release, deploys)
+      return reply(deploys && selector.watches === true ? crashLines.addTo(shown) : shown)
+    })
   return {
     /**
      * Returns the plan of a release without changing the store.

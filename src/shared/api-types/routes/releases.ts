@@ -469,8 +469,15 @@ export const ReleaseStep = z.object({
   State: z.enum(['pending', 'running', 'done', 'failed', 'skipped']),
   /** How far it is, or what it waits for: `2 of 3 tasks run`. */
   Progress: z.optional(TEXT),
-  /** While the release is in progress: a task of the step that has crashed, and how. Its log has the details. */
-  Crash: z.optional(z.object({ TaskID: TEXT, Error: TEXT })),
+  /** While the release is in progress: a task of the step that has crashed, and how. */
+  Crash: z.optional(
+    z.object({
+      TaskID: TEXT,
+      Error: TEXT,
+      /** With `watch`, once they have been read: the last lines of its log, without passwords. */
+      Lines: z.optional(z.array(TEXT)),
+    }),
+  ),
 })
 export type ReleaseStep = Infer<typeof ReleaseStep>
 

@@ -1,18 +1,13 @@
 /** The leader's loop that executes, records and forgets releases. All state that a new leader needs is in the store. */
-import type { LogsReply, LogsRequest } from '../../../../../proto/gen/control.ts'
 import { ReleaseState, type Release } from '../../../../../proto/gen/objects.ts'
 import { bestEffort } from '../../../../shared/base/best-effort.ts'
-import { sleep, type Clock } from '../../../../shared/base/clock.ts'
 import { readDate, updatedDateOf } from '../../../../shared/base/dates.ts'
 import { hasCode, messageOf } from '../../../../shared/base/errors.ts'
-import { untilAborted, whenSettled } from '../../../../shared/base/lifecycle.ts'
 import { isBug, type FaultObject } from '../../../../shared/base/faults.ts'
 import type { Logger } from '../../../../shared/base/logger.ts'
 import type { Random } from '../../../../shared/base/random.ts'
-import { shorten } from '../../../history/changes.ts'
 import type { PageQueries } from '../../../rpc/page-queries.ts'
 import { RoundLoop, whenAllEnded, type Cleanup } from '../../../loop/round-loop.ts'
-import type { MessageSink } from '../../../rpc/contract.ts'
 import { listOneOffTasks } from '../../../facts/service-state.ts'
 import type { Change, ReadView, Store, WriteView } from '../../../store/index.ts'
 import type { ClusterUsage } from '../../../loop/usage.ts'
@@ -25,19 +20,15 @@ import { followRetention } from './retention.ts'
 import { isDrivenByLeader, isInProgress, listReleases, stackOfSpec } from '../model/records.ts'
 import { rememberPreviousStage } from '../verifying/route-reports.ts'
 import { Run, RunMemory, type PageRequest, type RunContext } from '../run.ts'
+import { readLastLines, type LogAccess } from './last-lines.ts'
 
-export interface ReleaseLoopComponents {
+export interface ReleaseLoopComponents extends LogAccess {
   readonly store: Store
-  /** The machine's clock. */
-  readonly clock: Clock
   readonly random: Random
   readonly logger: Logger
   readonly usage: Pick<ClusterUsage, 'reports'>
   readonly silenceMs: RunContext['silenceMs']
   readonly pages: Pick<PageQueries, 'isConnected' | 'ask'>
-  readonly logs: {
-    logs(request: LogsRequest, replies: MessageSink<LogsReply>, call: { signal: AbortSignal }): Promise<void>
-  }
 }
 
 /** The polling interval for timeouts and the proxies' request counts, which cause no commit to wake the loop. */
@@ -50,14 +41,6 @@ const FORGET_AFTER_MS = 24 * 3_600_000
 const RETENTION_PERIOD_MS = 3_600_000
 /** If the wall clock jumps forward by this much between two rounds, it was set or the machine was suspended. */
 const CLOCK_JUMP_MS = 5_000
-const LOG_LINES = 20
-const LOG_LINE_LENGTH = 300
-/**
- * The timeout for reading a failed task's log. A busy node can need several seconds, but an unresponsive node delays
- * the end of the release by this long.
- */
-const LOG_TIMEOUT_MS = 15_000
-const LOG_RETRY_MS = 1_000
 
 export class ReleaseLoop extends RoundLoop {
   readonly #components: ReleaseLoopComponents
@@ -286,53 +269,9 @@ export class ReleaseLoop extends RoundLoop {
     )
   }
 
-  /** Reads the end of a task's log. Returns undefined if the node has not sent it. */
-  async #readLog(taskId: string, signal: AbortSignal): Promise<string | undefined> {
-    const read = { text: '', isWhole: true }
-    const write = async ({ lines, missing }: LogsReply): Promise<void> => {
-      read.isWhole &&= missing.length === 0
-      const added = lines.map(
-        ({ data }) =>
-          `${data
-            .toString()
-            .trimEnd()
-            .slice(0, LOG_LINE_LENGTH * 2)}\n`,
-      )
-      read.text = (read.text + added.join('')).slice(-LOG_LINES * LOG_LINE_LENGTH * 2)
-    }
-    const options = {
-      follow: false,
-      stdout: true,
-      stderr: true,
-      tail: LOG_LINES,
-      sinceMs: 0,
-      untilMs: 0,
-      namesRestriction: true,
-    }
-    const reading = this.#components.logs.logs({ serviceIds: [], taskIds: [taskId], options }, { write }, { signal })
-    await whenSettled(untilAborted(reading, signal))
-    return read.isWhole || read.text !== '' ? read.text : undefined
-  }
-
   async #keepLastLines({ id, failedTaskId }: Release, signal: AbortSignal): Promise<void> {
-    const { store, clock } = this.#components
-    const limit = new AbortController()
-    const timer = clock.after(LOG_TIMEOUT_MS, () => limit.abort())
-    const limited = AbortSignal.any([signal, limit.signal])
-    let text = await this.#readLog(failedTaskId, limited)
-    // Retry, because after a leader change the node needs a moment to open its new session.
-    while (text === undefined && !limited.aborted) {
-      await sleep(clock, LOG_RETRY_MS, signal)
-      text = await this.#readLog(failedTaskId, limited)
-    }
-    timer.clear()
-    const lastLines = (text ?? '')
-      .trimEnd()
-      .split('\n')
-      .slice(-LOG_LINES)
-      .map((line) => shorten(line, LOG_LINE_LENGTH))
-      .join('\n')
-    await store.update((view) => {
+    const lastLines = await readLastLines(this.#components, failedTaskId, signal)
+    await this.#components.store.update((view) => {
       const release = view.get('release', id)
       // A later failure may have replaced the cause.
       if (release?.failedTaskId === failedTaskId) view.update('release', { ...release, lastLines })

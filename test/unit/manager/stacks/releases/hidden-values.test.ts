@@ -98,3 +98,17 @@ test('the error for a password with a quote does not repeat the command', async 
     ({ message }: Error) => message.includes('quote') && !message.includes('secret'),
   )
 })
+
+test('the log of a crash hides a stored password, which no client knows', async () => {
+  const team = await Team.start()
+  // The simulated program logs "exits with 3".
+  await team.setVariables('admin', { PW: 'exits' })
+  const web = { ...COMMAND, environment: { EXITS: 3 }, restart: 'always', scale: 1 }
+  const begun = await team.scene.begin(toDeployment(team, project(web, '')))
+  const readLines = async () => {
+    await team.scene.run(3_000)
+    return (await team.scene.get(begun, true)).Steps.flatMap(({ Crash }) => Crash?.Lines ?? [])
+  }
+  await readLines()
+  assert.equal((await readLines())[0], '${PW} with 3')
+})
