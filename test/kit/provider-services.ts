@@ -16,7 +16,7 @@ import { createServer as createHttpsServer, request as requestHttps } from 'node
 import { createServer as createTcpServer, type Socket } from 'node:net'
 import { join } from 'node:path'
 import { createServer as createTlsServer } from 'node:tls'
-import { createR2Imitation } from './r2-imitation.ts'
+import { createR2Imitation } from './s3-imitations.ts'
 
 /** The CDN's address is in one of Cloudflare's subnets. */
 export const ADDRESSES = { nameServer: '192.0.2.1', resolver: '192.0.2.2', r2: '192.0.2.3', cdn: '173.245.48.1' }

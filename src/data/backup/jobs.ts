@@ -109,6 +109,13 @@ async function prepare(job: BackupJob, repository: BackupRepository): Promise<vo
   await recordLosses(job, repository)
 }
 
+/** Returns a handler that throws the target's failure, if there was one, in place of the node's error. */
+const blameTarget =
+  (parts: readonly Granted[]) =>
+  (error: unknown): never => {
+    throw parts.map(({ gateway }) => gateway.failure).find(Boolean) ?? error
+  }
+
 const findMaxSilence = (items: readonly BackupItem[]): number =>
   Math.max(0, ...items.map(({ source }) => source?.maxSilenceMs ?? 0))
 
@@ -148,9 +155,7 @@ export async function saveGroup(job: BackupJob, items: readonly BackupItem[]): P
     strays = [],
     badLinks = [],
     capturedAfterMs,
-  } = await peers.call(nodeId, 'backup.save', request, { signal, timeoutMs: Infinity }).catch((error: unknown) => {
-    throw parts.map(({ gateway }) => gateway.failure).find(Boolean) ?? error
-  })
+  } = await peers.call(nodeId, 'backup.save', request, { signal, timeoutMs: Infinity }).catch(blameTarget(parts))
   // The worker is not trusted, so limit its capture time to the duration of the call.
   const timeMs = job.overview.nowMs + Math.ceil(Math.min(askedMs + capturedAfterMs, clock.monotonicMs()) - startMs)
   const results: BackupResult[] = []
@@ -193,10 +198,12 @@ export async function testGroup(job: BackupJob, items: readonly BackupItem[]): P
   }))
   using offer = job.permits.offerPlan(nodeId, Buffer.from(RestoreTestPlan.encode(plan).finish()).toString('base64'))
   const request = { volumes, planToken: offer.token, maxSilenceMs: findMaxSilence(items) }
-  const reply = await job.peers.call(nodeId, 'backup.test', request, { signal: job.signal, timeoutMs: Infinity })
+  const reply = await job.peers.call(nodeId, 'backup.test', request, { signal: job.signal, timeoutMs: Infinity }).catch(blameTarget(parts))
   const results = parts.map(({ repository, gateway }, index) => {
     const { kind, error } = reply[index] ?? { kind: 'files', error: 'the node has sent no result' }
-    return { repository, value: { atMs: 0, kind, error: error && toReason(gateway.failure ?? error) } }
+    // A backup that could not be downloaded has not been tested.
+    if (error !== '' && gateway.failure) throw gateway.failure
+    return { repository, value: { atMs: 0, kind, error: error && toReason(error) } }
   })
   // `recordLosses` throws if the target does not respond, so that an outage is not recorded as a bad backup.
   for (const { repository, value } of results) if (value.error !== '') await recordLosses(job, repository)

@@ -140,6 +140,8 @@ export class RestoreServer {
       })
       if (!(await session.snapshotIds(choice.repository)).has(choice.backup?.snapshotId ?? ''))
         throw notFound('no-backup', `${target.url} does not have this backup`)
+      // A listing may work while downloads fail. Once the stream is accepted, no such error can reach the node.
+      await session.exists(choice.repository)
       await session.withGateway(choice.repository, 'read', (gateway) => gateway.serve(context.accept()))
     })
   }

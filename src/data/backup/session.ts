@@ -91,7 +91,6 @@ export class TargetSession implements AsyncDisposable {
    */
   async exists(repository: string): Promise<boolean> {
     if ((await this.target.size(`${repository}/config`)) !== undefined) return true
-    // rclone reports every error as a missing file. Confirm with a listing, which does fail on errors.
     if ((await this.snapshotIds(repository)).size === 0) return false
     throw dataLoss('backup-damaged', `the file ${repository}/config is missing at ${this.#options.target.url}`)
   }

@@ -22,7 +22,10 @@ export interface Target extends AsyncDisposable {
   createDirectories(repository: string): Promise<void>
   /** Lists a directory such as `cluster/keys`. A missing directory is empty. */
   list(directory: string): Promise<readonly StoredFile[]>
-  /** Returns the size of a file in bytes, or undefined if the file is missing. */
+  /**
+   * Returns the size of a file in bytes, or undefined if the file is missing. Except for a repository's `config`, a
+   * file that rclone cannot read also counts as missing: this call precedes each upload, so it has to be cheap.
+   */
   size(path: string): Promise<number | undefined>
   /** Downloads a file, or returns undefined if it is missing. `range` is the value of an HTTP Range header. */
   read(path: string, range?: string): Promise<Download | undefined>
@@ -50,6 +53,11 @@ export interface RestServer extends AsyncDisposable {
   send(request: RestRequest): Promise<RestReply>
   /** Returns the server's log message about its last failure, or ''. */
   explain(): Promise<string>
+  /**
+   * Returns why a file that has got the status 404 cannot be read, or undefined if it really is missing. The method is
+   * undefined if the server uses that status only for missing files.
+   */
+  explainNotFound?(path: string): Promise<string | undefined>
   /** Creates what holds all repositories, if it is missing. Undefined if the first upload does that. */
   createRoot?(): Promise<void>
   /** Renames a file. Undefined if the server's uploads are already atomic. */

@@ -69,13 +69,14 @@ class RestTarget implements Target {
   }
 
   async size(path: string): Promise<number | undefined> {
-    const reply = await this.#send({ method: 'HEAD', path, headers: {} }, [404])
+    const request = { method: 'HEAD', path, headers: {} } as const
+    const reply = await (path.endsWith('/config') ? this.#sendUnlessMissing(request) : this.#send(request, [404]))
     reply?.body.resume()
     return reply?.size
   }
 
   read(path: string, range?: string): Promise<Download | undefined> {
-    return this.#send({ method: 'GET', path, headers: range === undefined ? {} : { range } }, [404])
+    return this.#sendUnlessMissing({ method: 'GET', path, headers: range === undefined ? {} : { range } })
   }
 
   async upload(path: string, { size, body }: Download): Promise<void> {
@@ -93,17 +94,27 @@ class RestTarget implements Target {
     await this.#server.sync?.(path)
   }
 
-  remove(path: string): Promise<void> {
-    return this.#command({ method: 'DELETE', path }, [404])
+  async remove(path: string): Promise<void> {
+    const reply = await this.#sendUnlessMissing({ method: 'DELETE', path, headers: {} })
+    reply?.body.resume()
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
     await this.#server[Symbol.asyncDispose]()
   }
 
-  async #command(request: Omit<RestRequest, 'headers'> & Partial<RestRequest>, absent: number[] = []): Promise<void> {
-    const reply = await this.#send({ headers: {}, ...request }, absent)
+  async #command(request: Omit<RestRequest, 'headers'> & Partial<RestRequest>): Promise<void> {
+    const reply = await this.#send({ headers: {}, ...request }, [])
     reply?.body.resume()
+  }
+
+  /** Sends a request about a file. Returns undefined only if the file is known to be missing. */
+  async #sendUnlessMissing(request: RestRequest): Promise<RestReply | undefined> {
+    const reply = await this.#send(request, [404])
+    if (reply !== undefined) return reply
+    const reason = await this.#server.explainNotFound?.(request.path).catch(messageOf)
+    if (reason !== undefined) throw this.#failure(request, reason)
+    return undefined
   }
 
   /** Sends a request. Returns undefined if the response status is in `absent`. */

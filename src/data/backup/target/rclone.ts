@@ -8,7 +8,7 @@
 import { lookup } from 'node:dns/promises'
 import { readFile } from 'node:fs/promises'
 import { connect, constants, type ClientHttp2Session } from 'node:http2'
-import { dirname } from 'node:path'
+import { basename, dirname } from 'node:path'
 import { Duplex } from 'node:stream'
 import { setTimeout as delay } from 'node:timers/promises'
 import type { BackupTarget } from '../../../../proto/gen/objects.ts'
@@ -22,6 +22,7 @@ import {
   systemErrorCode,
   unavailable,
 } from '../../../shared/base/errors.ts'
+import { SerialQueue } from '../../../shared/base/lifecycle.ts'
 import { runProgram, type ProgramResult } from '../../../shared/base/program.ts'
 import {
   asUser,
@@ -54,7 +55,7 @@ const LOG_DELAY_MS = 200
 const LOG_BYTES = 4_096
 /** With the default of 64 KB, a download would cost two context switches for each such piece. */
 const HTTP2_SETTINGS = { initialWindowSize: 1 << 20, maxFrameSize: 1 << 20 }
-/** An exit status of rclone. In S3, only a bucket can be missing. */
+/** An exit status of rclone. In S3, only a bucket can be missing, and other directories are empty. */
 const DIRECTORY_NOT_FOUND = 3
 /** The environment variables that rclone inherits from essaimd. */
 const INHERITED = /^(SSL_CERT_(FILE|DIR)|(https?|no)_proxy)$/i
@@ -83,8 +84,11 @@ export async function startRclone(address: TargetAddress, target: BackupTarget):
   // Session errors can be ignored here, because each request receives them too.
   session.on('error', () => undefined)
   const inRoot = (path: string): string => (root.endsWith(':') ? root + path : `${root}/${path}`)
+  // A worker can ask for many missing files concurrently, and each starts another rclone.
+  const lookups = new SerialQueue()
   return {
     send: (request) => send(session, request),
+    explainNotFound: (path) => lookups.run(() => explainNotFound(sandbox, inRoot(toStoredPath(path)))),
     async explain() {
       await delay(LOG_DELAY_MS)
       // For a failed listing, the server logs only Go pointer values. Run `rclone lsf` to get the real reason.
@@ -106,23 +110,31 @@ export async function startRclone(address: TargetAddress, target: BackupTarget):
   }
 }
 
+/**
+ * rclone's server responds with 404 to any error of a read, and logs nothing. So a listing decides whether the file
+ * exists, and a download of one byte gets the target's own error.
+ */
+async function explainNotFound(sandbox: Confinement, file: string): Promise<string | undefined> {
+  const selection = ['--max-depth=1', `--include=/${basename(file)}`, dirname(file)]
+  const listing = start(sandbox, ['rclone', 'lsf', '--files-only', ...selection])
+  if ((await listing).exitCode === DIRECTORY_NOT_FOUND || (await toOutput('rclone', listing)) === '') return undefined
+  const download = run(sandbox, ['rclone', 'cat', '--count=1', '--discard', ...selection])
+  return download.then(() => 'the file exists, but the request has failed', messageOf)
+}
+
 /** @param path starts with the bucket's name */
 async function createBucketIfMissing(sandbox: Confinement, path: string): Promise<void> {
-  const list = ['rclone', 'lsf', `:s3:${path}`]
-  const { exitCode } = await runConfinedToEnd(
-    { ...sandbox, command: list },
-    { timeoutMs: TARGET_SILENCE_MS, anyExitCode: true },
-  )
+  const { exitCode } = await start(sandbox, ['rclone', 'lsf', `:s3:${path}`])
   if (exitCode === DIRECTORY_NOT_FOUND)
     await run(sandbox, ['rclone', 'mkdir', '--s3-no-check-bucket=false', `:s3:${path}`])
 }
 
-/**
- * Returns a file's path in a directory target, followed by all its parent directories. On disk, a pack is in a
- * subdirectory that is named after the first two digits of its hash.
- */
+/** At the target, a pack is in a subdirectory that is named after the first two digits of its hash. */
+const toStoredPath = (path: string): string => path.replace(/\/data\/(..)/, '/data/$1/$1')
+
+/** Returns a file's path in a directory target, followed by all its parent directories. */
 function withParents(path: string): readonly string[] {
-  const paths = [path.replace(/\/data\/(..)/, '/data/$1/$1')]
+  const paths = [toStoredPath(path)]
   for (let last = paths[0] ?? '.'; last !== '.'; paths.push(last)) last = dirname(last)
   return paths
 }
@@ -228,15 +240,18 @@ function lastMessage(log: string): string {
   return line
     .replaceAll(HOST, '')
     .replace(/^[\d/]+ [\d:]+ (ERROR : )?/, '')
-    .replace(/^Failed to lsf with \d+ errors: last error was: (error in ListJSON: )?/, '')
+    .replace(/^Failed to \w+ with \d+ errors: last error was: (error in ListJSON: )?/, '')
     .replace(/RequestError: send request failed\s+caused by: \w+ "[^"]*": /, '')
     .replace(/\s+/g, ' ')
     .trim()
 }
 
 function run(sandbox: Confinement, command: readonly string[], input = ''): Promise<string> {
-  const options = { input, timeoutMs: TARGET_SILENCE_MS, anyExitCode: true }
-  return toOutput(command[0] ?? '', runConfinedToEnd({ ...sandbox, command }, options))
+  return toOutput(command[0] ?? '', start(sandbox, command, input))
+}
+
+function start(sandbox: Confinement, command: readonly string[], input = ''): Promise<ProgramResult> {
+  return runConfinedToEnd({ ...sandbox, command }, { input, timeoutMs: TARGET_SILENCE_MS, anyExitCode: true })
 }
 
 async function toOutput(program: string, running: Promise<ProgramResult>): Promise<string> {

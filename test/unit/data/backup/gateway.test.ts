@@ -2,10 +2,11 @@
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { connect } from 'node:http2'
-import { duplexPair } from 'node:stream'
+import { duplexPair, Readable } from 'node:stream'
 import { test } from 'node:test'
 import { Gateway, type GatewayAccess } from '../../../../src/data/backup/gateway.ts'
 import type { Target } from '../../../../src/data/backup/target/index.ts'
+import { unavailable } from '../../../../src/shared/base/errors.ts'
 
 const NAME = 'a'.repeat(64)
 
@@ -43,4 +44,29 @@ for (const [sentence, method, path, expected] of [
   test(`at the gateway, ${sentence}`, async () => {
     const accesses = ['read', 'append', 'manage'] as const
     assert.deepEqual(await Promise.all(accesses.map((access) => send(access, method, path))), expected)
+  })
+
+async function* cutOff(): AsyncGenerator<Buffer> {
+  yield Buffer.from('half')
+  throw new Error('the transfer was cut off')
+}
+
+for (const [what, read, reason] of [
+  ['refuses a download', () => Promise.reject(unavailable('backup-target', 'cap exceeded')), /cap exceeded/],
+  ['cuts a download off', async () => ({ size: 8, body: Readable.from(cutOff()) }), /cannot read repo .* cut off/],
+] as const)
+  test(`a target that ${what} is blamed, and the gateway ends restic's retries at the tenth`, async () => {
+    await using gateway = new Gateway({ read } as Partial<Target> as Target, 'repo', 'read')
+    const [near, far] = duplexPair()
+    far.once('close', () => near.destroy())
+    void gateway.serve(far)
+    const session = connect('http://gateway', { createConnection: () => near }).on('error', () => undefined)
+    let attempts = 0
+    for (; !far.destroyed && attempts < 20; attempts += 1) {
+      const request = session.request({ ':path': `/data/${NAME}` }).on('error', () => undefined)
+      await new Promise((resolve) => request.resume().once('close', resolve))
+    }
+    session.destroy()
+    assert.equal(attempts, 10)
+    assert.match(String(gateway.failure), reason)
   })
