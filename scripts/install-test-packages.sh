@@ -78,6 +78,7 @@ if [ "${1:-}" = only ]; then
       # In Debian 12, the client comes only together with dockerd.
       docker) from_debian_13 usr/bin/docker bin/docker docker-cli ;;
       acme.sh) install_acme_sh ;;
+      restic-debian-13) from_debian_13 usr/bin/restic bin/restic-debian-13 restic ;;
       traefik) from_conda_forge traefik traefik=3.7.1 ;;
       oauth2-proxy) from_conda_forge oauth2-proxy oauth2-proxy=7.15.1 ;;
       weed) from_conda_forge weed seaweedfs ;;
