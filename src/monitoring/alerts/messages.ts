@@ -3,7 +3,11 @@ import type { AlertMessage, AlertNotice, Problem } from '../../shared/api-types/
 import { formatRfc3339 } from '../../shared/base/units.ts'
 import type { DueMessage } from './ledger.ts'
 
+/** Discord refuses a longer message. */
 const DISCORD_MAX_LENGTH = 2_000
+/** ntfy turns a message of 4,096 bytes into an attachment, or refuses it. */
+const NTFY_MAX_BYTES = 4_095
+const CUT_MARK = '… (shortened)'
 const LISTED_SERVICES = 10
 const LISTED_PROBLEMS = 10
 
@@ -97,19 +101,28 @@ export function toWebhookRequest(format: string, message: AlertMessage): Webhook
       // In angle brackets, a text could notify a whole channel or hide a link.
       return post({ text: Text.replaceAll('&', '&amp;').replaceAll('<', '&lt;').replaceAll('>', '&gt;') })
     case 'discord': {
-      const content = Text.replaceAll(/[\\*_~`|[\]]/g, '\\$&')
-        .slice(0, DISCORD_MAX_LENGTH)
-        .toWellFormed()
+      const escaped = Array.from(Text, (character) => character.replace(/[\\*_~`|[\]]/, '\\$&'))
+      const content = joinWithin(escaped, DISCORD_MAX_LENGTH, ({ length }) => length)
       return post({ content, allowed_mentions: { parse: [] } })
     }
     case 'ntfy': {
       const isUrgent = State === 'firing' && Problem?.Severity === 'critical'
       const tags = State === 'firing' ? 'warning' : 'white_check_mark'
-      return { method: 'POST', headers: { title: 'Essaim', priority: isUrgent ? 'high' : 'default', tags }, text: Text }
+      const text = joinWithin(Array.from(Text), NTFY_MAX_BYTES, (piece) => Buffer.byteLength(piece))
+      return { method: 'POST', headers: { title: 'Essaim', priority: isUrgent ? 'high' : 'default', tags }, text }
     }
     default:
       return post(message)
   }
+}
+
+/** Joins the pieces. If they exceed the limit, it cuts between two of them, and marks the cut. */
+function joinWithin(pieces: readonly string[], limit: number, sizeOf: (text: string) => number): string {
+  const whole = pieces.join('')
+  if (sizeOf(whole) <= limit) return whole
+  let size = sizeOf(CUT_MARK)
+  const excess = pieces.findIndex((piece) => (size += sizeOf(piece)) > limit)
+  return pieces.slice(0, excess).join('') + CUT_MARK
 }
 
 /** A recovery is a reply to its alert, so mail programs show both in one thread. */

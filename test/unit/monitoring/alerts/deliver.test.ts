@@ -30,6 +30,19 @@ test('each kind of webhook gets its own form, in which a hostile text notifies n
   assert.deepEqual([ntfy!.body, heartbeat!.to], [MESSAGE.Text, 'GET /'])
 })
 
+test('a long alert fits the limits of Discord and ntfy, and ends with a mark after a whole character', async () => {
+  using receiver = await AlertReceiver.start()
+  for (const Format of ['discord', 'ntfy']) {
+    const target = parseTarget({ URL: `http://127.0.0.1:${receiver.httpPort}/`, Format })
+    assert.equal(await deliver(target, { ...MESSAGE, Text: '_🐝'.repeat(1_000) }, signal), '')
+  }
+  const [discord, ntfy] = receiver.received
+  const { content } = JSON.parse(discord!.body) as { content: string }
+  assert.equal(content, `${'\\_🐝'.repeat(496)}\\_… (shortened)`)
+  assert.equal(ntfy!.body, `${'_🐝'.repeat(816)}… (shortened)`)
+  assert.deepEqual([content.length, Buffer.byteLength(ntfy!.body)], [1_999, 4_095])
+})
+
 test('the error of an alert target shows neither the body of its response nor the secret parts of its URL', async () => {
   using receiver = await AlertReceiver.start()
   receiver.status = 403
