@@ -19,6 +19,18 @@ EOF
 }
 step() { printf '\033[1m==>\033[0m %s\n' "$*"; }
 fail() { printf 'install: %s\n' "$*" >&2; exit 1; }
+# On a new server, cloud-init and unattended-upgrades hold apt's locks for minutes. DPkg::Lock::Timeout covers only dpkg's.
+patient_apt() {
+  local attempt errors status
+  for attempt in $(seq 300); do
+    { errors=$(DEBIAN_FRONTEND=noninteractive LC_ALL=C apt-get -y -qq "$@" 2>&1 >&3) && status=0 || status=$?; } 3>&1
+    [[ $status != 0 && $errors = *'Could not get lock'* ]] || break
+    [ "$attempt" != 1 ] || step 'waiting for another apt' >&2
+    sleep 2
+  done
+  [ -z "$errors" ] || printf '%s\n' "$errors" >&2
+  return "$status"
+}
 
 role='' token='' address='' advertise=() package='' uninstall=no purge=no
 while [ $# -gt 0 ]; do
@@ -46,7 +58,7 @@ if [ $uninstall = yes ]; then
   action=remove
   [ $purge = no ] || action=purge
   step "$action essaim"
-  apt-get "$action" -y -qq essaim
+  patient_apt "$action" essaim
   exit
 fi
 [ $purge = no ] || fail '--purge needs --uninstall'
@@ -56,18 +68,18 @@ if [ -z "$package" ]; then
   trap 'rm -rf "$directory"' EXIT
   # apt reads the package as its own user.
   chmod 755 "$directory"
-  command -v npm >/dev/null || { step 'installing npm'; apt-get update -qq || true; DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends npm >/dev/null; }
+  command -v npm >/dev/null || { step 'installing npm'; patient_apt update || true; patient_apt install --no-install-recommends npm >/dev/null; }
   step 'building the package'
   scripts/package.sh --compression none --out "$directory"
   package=$(echo "$directory"/essaim_*.deb)
 fi
 
 step "installing $(basename "$package")"
-apt-get update -qq || true
+patient_apt update || true
 # apt fails with an internal error if it should reinstall a package whose installation has failed.
 again=()
 [ "$(dpkg-query --show --showformat '${db:Status-Status}' essaim 2>/dev/null)" != installed ] || again=(--reinstall)
-DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${again[@]}" "$(readlink -f "$package")"
+patient_apt install --no-install-recommends "${again[@]}" "$(readlink -f "$package")"
 
 step 'checking this machine'
 essaim system check || fail 'fix what is marked MISSING above, then run this script again'

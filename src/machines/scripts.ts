@@ -8,12 +8,23 @@ const START = `
 export DEBIAN_FRONTEND=noninteractive LC_ALL=C NEEDRESTART_SUSPEND=1 PATH=/usr/sbin:/usr/bin:/sbin:/bin
 umask 022
 fail() { echo "$*" >&2; exit 1; }
-# Tries the lists that the machine has first. unattended-upgrades may hold apt's lock for minutes.
+# On a new server, cloud-init and unattended-upgrades hold apt's locks for minutes. DPkg::Lock::Timeout would wait only
+# for dpkg's, and not for those of the lists and the downloads. A script waits ten minutes in all, and then fails.
+waits=0
+when_unlocked() {
+  while errors=$("$@" 2>&1 >/dev/null) && status=0 || status=$?; [ $status != 0 ] && [ $waits -lt 300 ]; do
+    case $errors in *'Could not get lock'* | *'locked by another process'*) ;; *) break ;; esac
+    waits=$((waits + 1)); sleep 2
+  done
+  [ -z "$errors" ] || printf '%s\\n' "$errors" >&2
+  return $status
+}
+# Tries the lists that the machine has first. A failed update may not matter, but its errors explain a later failure.
 with_apt() {
-  set -- apt-get --yes -qq --no-remove -o DPkg::Lock::Timeout=600 "$@"
-  "$@" --download-only >/dev/null 2>&1 || apt-get -qq update >/dev/null 2>&1 || true
+  set -- apt-get --yes -qq --no-remove "$@"
+  when_unlocked "$@" --download-only 2>/dev/null || when_unlocked apt-get -qq update || true
   # Through a terminal, the errors of the package's scripts would be part of the output.
-  "$@" -o Dpkg::Use-Pty=0 >/dev/null
+  when_unlocked "$@" -o Dpkg::Use-Pty=0
 }
 `
 
@@ -65,7 +76,7 @@ const LEND_LIBATOMIC = `
 node=$PWD/files/usr/lib/essaim/node_modules/node/bin/node
 if "$node" --version 2>&1 | grep -q libatomic; then
   install -d -o _apt library
-  (cd library; apt-get -qq download libatomic1 2>/dev/null || { apt-get -qq update; apt-get -qq download libatomic1; }) >/dev/null
+  (cd library; apt-get -qq download libatomic1 2>/dev/null || { when_unlocked apt-get -qq update || true; apt-get -qq download libatomic1; }) >/dev/null
   dpkg-deb --extract library/*.deb files
   mv "$node" "$node.real"
   printf '#!/bin/sh\\nLD_LIBRARY_PATH=%s exec %s "$@"\\n' "$PWD"/files/usr/lib/*-linux-gnu "$node.real" >"$node"
@@ -90,7 +101,7 @@ export const INSTALL_DEPENDENCIES = `${START}${DEPENDENCIES}`
 
 /** Installs new.deb. An earlier attempt may have been interrupted. */
 export const INSTALL = `${START}
-dpkg --configure --pending >/dev/null 2>&1 || true
+when_unlocked dpkg --configure --pending 2>/dev/null || true
 # apt fails with an internal error if it should reinstall a package whose installation has failed.
 again=
 [ "$(dpkg-query --show --showformat '\${db:Status-Status}' essaim 2>/dev/null)" != installed ] || again=--reinstall

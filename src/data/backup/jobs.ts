@@ -198,7 +198,9 @@ export async function testGroup(job: BackupJob, items: readonly BackupItem[]): P
   }))
   using offer = job.permits.offerPlan(nodeId, Buffer.from(RestoreTestPlan.encode(plan).finish()).toString('base64'))
   const request = { volumes, planToken: offer.token, maxSilenceMs: findMaxSilence(items) }
-  const reply = await job.peers.call(nodeId, 'backup.test', request, { signal: job.signal, timeoutMs: Infinity }).catch(blameTarget(parts))
+  const reply = await job.peers
+    .call(nodeId, 'backup.test', request, { signal: job.signal, timeoutMs: Infinity })
+    .catch(blameTarget(parts))
   const results = parts.map(({ repository, gateway }, index) => {
     const { kind, error } = reply[index] ?? { kind: 'files', error: 'the node has sent no result' }
     // A backup that could not be downloaded has not been tested.
