@@ -102,8 +102,9 @@ export function parseHost(text: string, tls: TlsFiles | undefined): EngineEndpoi
 function sshDestination(text: string): SshDestination {
   const invalid = (why: string): Error =>
     invalidArgument('ssh-host', `ssh host connection is not valid: invalid SSH URL: ${why}`)
+  // As in a URL, the last `@` ends the user. A user of a domain has one in its name.
   const [, user, password, host = '', port, socket = '', query, fragment] =
-    /^ssh:\/\/(?:([^:@/?#]*)(:[^@/?#]*)?@)?(\[[^\]]*\]|[^:/?#]*)(?::([^/?#]*))?([^?#]*)(?:\?([^#]*))?(?:#(.*))?$/.exec(
+    /^ssh:\/\/(?:([^:/?#]*)(:[^/?#]*)?@)?(\[[^\]]*\]|[^:/?#]*)(?::([^/?#]*))?([^?#]*)(?:\?([^#]*))?(?:#(.*))?$/.exec(
       text,
     ) ?? []
   if (password !== undefined) throw invalid('plain-text password is not supported')
