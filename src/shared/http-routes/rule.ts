@@ -230,9 +230,14 @@ function checked(value: string, isValid: boolean, what: string): string {
   return value
 }
 
+/** Returns the name as a browser sends it: `Bücher.test` becomes `xn--bcher-kva.test`. */
 function hostName(value: string): string {
-  const isValid = value.length <= 253 && /^[\w-]+(\.[\w-]+)*\.?$/.test(value)
-  return checked(value, isValid, 'a host name in ASCII without a port').toLowerCase().replace(/\.$/, '')
+  const isInternational = /\P{ASCII}/u.test(value) && /^[\w.\P{ASCII}-]+$/u.test(value)
+  const encoded = isInternational ? URL.parse(`http://${value}`)?.hostname : undefined
+  // A look-alike such as `ｅxample.org` would become the name in plain ASCII.
+  const name = encoded?.includes('xn--') ? encoded : value
+  checked(value, name.length <= 253 && /^[\w-]+(\.[\w-]+)*\.?$/.test(name), 'a host name without a port')
+  return name.toLowerCase().replace(/\.$/, '')
 }
 
 /**

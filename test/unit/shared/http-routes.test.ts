@@ -87,6 +87,13 @@ test('a service gets a default router and its lowest port, unless it is disabled
   assert.deepEqual(linkRoutes([source('app', { enable: 'false', 'http.routers.a.rule': 'Host(`a`)' })]), [])
 })
 
+test('an international host name is matched as browsers send it', () => {
+  const read = (host: string) => parseRule(`Host(\`${host}\`)`)[0]?.[0]?.value
+  assert.equal(read('Bücher.test'), 'xn--bcher-kva.test')
+  for (const host of ['bücher.test:80', 'me@bücher.test', 'bücher.test/a', 'ｅxample.test'])
+    assert.throws(() => read(host), /is not a host name/)
+})
+
 test('labels of Traefik 1 are translated', () => {
   const labels = {
     port: '81',
