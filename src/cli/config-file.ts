@@ -1,7 +1,8 @@
 /** Reads and writes Docker's config.json: registry logins, the current context, and the user's default formats. */
-import { existsSync, mkdirSync, readFileSync, realpathSync, renameSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdirSync, realpathSync, renameSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { failedPrecondition, systemErrorCode } from '../shared/base/errors.ts'
+import { readTextFile } from './text-files.ts'
 
 /** Keys with the user's default formats for lists. */
 export type ConfiguredFormat =
@@ -39,7 +40,8 @@ export function readConfigFile(configDir: string): ConfigFile {
 
 function parsedConfig(configDir: string): ConfigFile | Error {
   try {
-    const config = JSON.parse(readFileSync(configPath(configDir), 'utf8')) as ConfigFile | null
+    // As in docker, an empty file sets nothing.
+    const config = JSON.parse(readTextFile(configPath(configDir)).trim() || '{}') as ConfigFile | null
     return typeof config === 'object' && config !== null && !Array.isArray(config)
       ? config
       : new TypeError('it does not contain a JSON object')

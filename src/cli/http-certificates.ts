@@ -1,8 +1,8 @@
 /** The options and the output of `essaim http` that concern certificates. */
-import { readFileSync } from 'node:fs'
 import { invalidArgument, messageOf } from '../shared/base/errors.ts'
 import type { DomainCertificate, HttpRoute, HttpStatus } from '../shared/api-types/http.ts'
 import type { OptionValues } from './command.ts'
+import { readTextFile } from './text-files.ts'
 
 export const CERTIFICATE_OPTIONS = [
   { flags: '--acme-ca <file>', help: 'Root certificate to trust when connecting to the authority or the DNS webhook' },
@@ -44,7 +44,7 @@ export function certificateSettings(options: OptionValues): object {
 
 function readRoots(file: string): string {
   try {
-    return readFileSync(file, 'utf8')
+    return readTextFile(file)
   } catch (error) {
     throw invalidArgument('bad-option', `invalid argument "${file}" for "--acme-ca": ${messageOf(error)}`)
   }

@@ -35,8 +35,8 @@ export const importCommand: CommandSpec = {
     const service = options['service'] as string | undefined
     if (files.length === 0 && service === undefined)
       throw invalidArgument('bad-option', 'name the files of Traefik, or its service with --service')
-    const { combine, readTraefikFile, readTraefikService } = await import('./traefik-files.ts')
-    const parts = files.map((file) => readTraefikFile(file, cli.env))
+    const { combine, readTraefikFiles, readTraefikService } = await import('./traefik-files.ts')
+    const parts = [readTraefikFiles(files, cli.env)]
     if (service !== undefined) parts.push(readTraefikService(await inspectTraefik(cli, service)))
     const body = {
       Values: combine([...files, service ?? []].flat().join(' and '), parts.flatMap(Object.entries<string>)),

@@ -3,7 +3,7 @@
  * new cluster from it.
  */
 import { randomBytes } from 'node:crypto'
-import { createReadStream, readFileSync, statSync } from 'node:fs'
+import { createReadStream, statSync } from 'node:fs'
 import type { Writable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import { invalidArgument, messageOf } from '../shared/base/errors.ts'
@@ -11,6 +11,7 @@ import { AUTOMATION_PAUSED_TEXT } from '../shared/volumes/restore-notices.ts'
 import type { CommandSpec, OptionValues } from './command.ts'
 import { writeOutput } from './output-file.ts'
 import { Flags } from './parse/given-flags.ts'
+import { readTextFile } from './text-files.ts'
 
 const KEY_OPTION = { flags: '--key-file <file>', help: 'File with the key of the backup (SWMBAK-1-...)' }
 
@@ -18,7 +19,7 @@ function keyOf(options: OptionValues): string | undefined {
   const file = options['keyFile']
   if (typeof file !== 'string') return undefined
   try {
-    return readFileSync(file, 'utf8').trim()
+    return readTextFile(file).trim()
   } catch (error) {
     throw invalidArgument('key-file', `cannot read the key of the backup: ${messageOf(error)}`)
   }

@@ -1,10 +1,10 @@
 /** The flags with which commands create, join and change a swarm, and the requests that follow from them. */
-import { readFileSync } from 'node:fs'
 import type { SwarmInfo } from '../shared/api-types/system.ts'
 import { failedPrecondition, invalidArgument, messageOf, systemErrorCode } from '../shared/base/errors.ts'
 import type { EngineClient } from './client.ts'
 import type { Cli, OptionSpec, OptionValues } from './command.ts'
 import type { SwarmSpecObject } from './swarm-types.ts'
+import { readTextFile } from './text-files.ts'
 import { parseDuration } from './values.ts'
 
 export const ADDRESS_OPTIONS: readonly OptionSpec[] = [
@@ -172,7 +172,7 @@ function parseExternalCa(text: string): Record<string, unknown> {
  */
 export function pemFile(file: string): string {
   try {
-    return readFileSync(file, 'utf8')
+    return readTextFile(file)
   } catch (error) {
     throw invalidArgument(
       'flag',

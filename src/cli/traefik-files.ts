@@ -2,16 +2,17 @@
  * Reads Traefik's configuration from its files, and from the service that runs it. The result has one key for each
  * value, as in Traefik's labels: `http.routers.blog.rule`. The managers decide what the keys mean.
  */
-import { readFileSync } from 'node:fs'
 import { parse as parseToml } from 'smol-toml'
 import { parse as parseYaml } from 'yaml'
 import { invalidArgument, messageOf } from '../shared/base/errors.ts'
+import { splitCommand } from '../shared/compose/commands.ts'
+import { readText } from '../shared/compose/files.ts'
 import type { Environment } from '../shared/compose/interpolate.ts'
-import { loadComposeFiles } from '../shared/compose/load.ts'
+import { loadComposeFiles, withMemory, type ComposeLoadOptions } from '../shared/compose/load.ts'
 import { isRecord } from '../shared/compose/shapes.ts'
 import { parseLabels, parseText } from '../shared/compose/values.ts'
-import { splitWords } from '../shared/syntax/words.ts'
-import { currentDirectory } from './stack/directory.ts'
+import { hasInvalidBytes } from '../shared/syntax/text.ts'
+import { currentDirectory, toComposePath } from './stack/directory.ts'
 
 export type Values = Readonly<Record<string, string>>
 type Entry = readonly [key: string, value: string]
@@ -27,23 +28,36 @@ export interface TraefikService {
 const badFile = (file: string, why: string): Error => invalidArgument('traefik-file', `cannot import ${file}: ${why}`)
 
 /**
- * Reads a static or dynamic configuration in YAML or TOML, or a stack file with a Traefik service.
+ * Reads static or dynamic configurations in YAML or TOML, and stack files with a Traefik service. The stack files are
+ * merged, as for a deployment.
  *
- * @param environment the variables for a stack file
+ * @param environment the variables for stack files
  * @throws invalid-argument `traefik-file` or `compose-file`
  */
-export function readTraefikFile(file: string, environment: Environment): Values {
-  const content = parseFile(file)
-  if (!('services' in content)) return combine(file, flatten(content, ''))
-  const { project } = loadComposeFiles([file], { directory: currentDirectory(), environment })
+export function readTraefikFiles(files: readonly string[], environment: Environment): Values {
+  const directory = withMemory(currentDirectory())
+  const stackFiles: string[] = []
+  const parts: Values[] = []
+  for (const file of files) {
+    const text = readText(directory, toComposePath(file))
+    if (/^(services|include):/m.test(text) || 'services' in parseFile(file, text)) stackFiles.push(file)
+    else parts.push(readTraefikText(file, text))
+  }
+  if (stackFiles.length > 0) parts.push(readStackFiles(stackFiles, { directory, environment }))
+  return combine(files.join(' and '), parts.flatMap(Object.entries<string>))
+}
+
+function readStackFiles(files: readonly string[], options: ComposeLoadOptions): Values {
+  const paths = files.map((file) => toComposePath(file))
+  const { project } = loadComposeFiles(paths, options)
   const services = [...project.services.values()]
   const [service, other] = services.filter(({ image }) => /(^|\/)traefik(:|@|$)/.test(image ?? ''))
   if (service === undefined || other !== undefined)
-    throw badFile(file, 'it must have one service with the image traefik')
+    throw badFile(files.join(' and '), 'it must have one service with the image traefik')
   const { image, command, environment: variables, labels, deploy } = service
   return readTraefikService({
     image: image ?? '',
-    command: typeof command === 'string' ? splitWords(command, 'command') : (command ?? []),
+    command: typeof command === 'string' ? splitCommand(command).words : (command ?? []),
     environment: parseLabels(variables),
     labels: { ...labels, ...deploy?.labels },
   })
@@ -57,12 +71,12 @@ export function readTraefikFile(file: string, environment: Environment): Values 
  */
 export const readTraefikText = (file: string, text: string): Values => combine(file, flatten(parseFile(file, text), ''))
 
-function parseFile(file: string, given?: string): Readonly<Record<string, unknown>> {
+function parseFile(file: string, text: string): Readonly<Record<string, unknown>> {
   try {
-    const text = given ?? readFileSync(file, 'utf8')
     // A template in the default rule is not run when the file is read.
-    if (!/^services:/m.test(text) && text.split('\n').some((line) => /^(?!\s*#|.*defaultRule).*\{\{/i.test(line)))
+    if (text.split('\n').some((line) => /^(?!\s*#|.*defaultRule).*\{\{/i.test(line)))
       throw new Error('it has Go templates ("{{"); replace them with their values')
+    if (hasInvalidBytes(text.replaceAll(/(^|\s)#.*/g, ''))) throw new Error('it is not UTF-8; save it as UTF-8')
     // The schema "failsafe" keeps every value as it is written: `1.0` does not become 1.
     const content: unknown = file.endsWith('.toml')
       ? parseToml(text)

@@ -11,7 +11,7 @@ import { createServer, type IncomingHttpHeaders, type Server } from 'node:http'
 import { networkInterfaces, tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { stringify } from 'yaml'
-import { readTraefikFile } from '../../src/cli/traefik-files.ts'
+import { readTraefikFiles } from '../../src/cli/traefik-files.ts'
 import { addImport, importedService, type Labels } from '../../src/shared/http-routes/index.ts'
 import { eventually } from '../kit/cluster.ts'
 import { routed, TestProxy, visit, type ProxyResponse, type TestService } from '../kit/http-proxy.ts'
@@ -134,7 +134,7 @@ async function withEssaim<T>(
   services: readonly TestService[],
   visits: (send: Send) => Promise<T>,
 ): Promise<T> {
-  const values = { ...readTraefikFile(file('traefik.yml'), {}), ...readTraefikFile(file('dynamic.yml'), {}) }
+  const values = readTraefikFiles([file('traefik.yml'), file('dynamic.yml')], {})
   const imported = { ...importedService(addImport({}, values).labels), addresses: [] }
   await using node = new TestProxy()
   const listeners = { httpPort: 80, httpsPort: 443, trustedProxies, redirectsToHttps: false }

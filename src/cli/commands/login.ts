@@ -1,5 +1,4 @@
 /** The commands `login`, `logout` and `search`. They follow docker/cli, cli/command/registry. */
-import { text as textOf } from 'node:stream/consumers'
 import { LOGIN_FRAGMENT } from '../../shared/api-types/dashboard.ts'
 import { KEY_LINK_SCHEME } from '../../shared/api-types/keys.ts'
 import { EssaimError, failedPrecondition, invalidArgument, messageOf } from '../../shared/base/errors.ts'
@@ -17,6 +16,7 @@ import {
 import { ellipsis } from '../output/container-rows.ts'
 import { renderListing } from '../output/listing.ts'
 import { LIST_FORMAT } from '../shared-options.ts'
+import { readValueFile } from '../text-files.ts'
 import { parseFilters } from '../values.ts'
 
 const login: CommandSpec = {
@@ -122,7 +122,7 @@ async function readPassword(
   if (!fromStdin) return undefined
   if (username === undefined)
     throw invalidArgument('login', 'the --password-stdin option requires --username to be set')
-  return (await textOf(stdin)).replace(/[\r\n]+$/, '')
+  return (await readValueFile('-', stdin)).replace(/[\r\n]+$/, '')
 }
 
 interface Credentials {

@@ -1,6 +1,4 @@
 /** The commands `essaim status` and `essaim alert …`, which docker does not have. */
-import { readFileSync } from 'node:fs'
-import { text } from 'node:stream/consumers'
 import { ALERT_FORMATS, type AlertTarget } from '../../shared/api-types/status.ts'
 import type { ClusterStatus, NodeDrain, Problem } from '../../shared/api-types/status.ts'
 import { failedPrecondition, unavailable } from '../../shared/base/errors.ts'
@@ -11,6 +9,7 @@ import { forEach } from '../each.ts'
 import { renderListing, type Fields } from '../output/listing.ts'
 import { LIST_FORMAT } from '../shared-options.ts'
 import { Flags } from '../parse/given-flags.ts'
+import { readTextFile, readValueFile } from '../text-files.ts'
 
 const PROBLEM_FIELDS: Fields<Problem> = {
   ID: ['ID', ({ ID }) => ID],
@@ -75,12 +74,12 @@ const add: CommandSpec = {
     const flags = new Flags(options)
     const caCert = flags.text('ca-cert')
     const body = {
-      URL: url === '-' ? (await text(cli.stdin)).trim() : url,
+      URL: url === '-' ? (await readValueFile(url, cli.stdin)).trim() : url,
       Name: flags.text('name'),
       Format: flags.text('type'),
       To: flags.list('to'),
       From: flags.text('from'),
-      CA: typeof caCert === 'string' ? readFileSync(caCert, 'utf8') : undefined,
+      CA: typeof caCert === 'string' ? readTextFile(caCert) : undefined,
     }
     const { Name } = await cli.client().call('POST /alerts/create', { body })
     cli.stdout.write(`${Name}\n`)

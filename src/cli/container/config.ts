@@ -2,7 +2,6 @@
  * Converts the flags of `create` and `run` to the body of `POST /containers/create`. Follows docker/cli,
  * cli/command/container/opts.go.
  */
-import { readFileSync } from 'node:fs'
 import { isIP } from 'node:net'
 import { resolve } from 'node:path'
 import { isDeviceName } from '../../shared/base/device-requests.ts'
@@ -14,8 +13,9 @@ import { capabilities } from '../../shared/syntax/capabilities.ts'
 import { parseContainerPorts, publishedShort } from '../../shared/syntax/ports.ts'
 import { parseUlimit } from '../parse/references.ts'
 import { checkEnv, parseHealth, readEnvFile } from '../service/values.ts'
-import { envEntry } from '../../shared/syntax/entries.ts'
+import { envEntry, listEntries } from '../../shared/syntax/entries.ts'
 import { given, Flags, type Json } from '../parse/given-flags.ts'
+import { readTextFile } from '../text-files.ts'
 import { parsePairs } from '../values.ts'
 import { deviceRequests, parseDevice, throttled, weighted } from './devices.ts'
 import { networkOf } from './network.ts'
@@ -161,10 +161,7 @@ function parseHealthcheck(flags: Flags): Json | undefined {
 
 function readLabelFile(file: string): readonly string[] {
   try {
-    return readFileSync(file, 'utf8')
-      .split(/\r?\n/)
-      .map((line) => line.trimStart())
-      .filter((line) => line !== '' && !line.startsWith('#'))
+    return listEntries(readTextFile(file), file)
   } catch (error) {
     throw invalidArgument('label-file', messageOf(error))
   }

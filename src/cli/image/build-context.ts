@@ -7,6 +7,7 @@ import { buffer } from 'node:stream/consumers'
 import { IgnoreRules } from '../../shared/api-types/dockerignore.ts'
 import { invalidArgument } from '../../shared/base/errors.ts'
 import { readBytesIfPresent } from '../../shared/base/read-state.ts'
+import { decodeText } from '../../shared/syntax/text.ts'
 import { packTar, type PackedFile } from '../tar.ts'
 
 export interface PackedContext {
@@ -137,7 +138,7 @@ function listContext(
   always: readonly string[],
   ignored = readBytesIfPresent(join(directory, '.dockerignore')),
 ): Iterable<PackedFile> {
-  return listNames(directory, new IgnoreRules(ignored?.toString() ?? ''), new Set(always))
+  return listNames(directory, new IgnoreRules(ignored ? decodeText(ignored) : ''), new Set(always))
 }
 
 /** Yields the files to pack. A directory comes before its content. */

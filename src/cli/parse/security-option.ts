@@ -1,6 +1,6 @@
 /** Parses `--security-opt`. */
-import { readFileSync } from 'node:fs'
 import { invalidArgument, messageOf } from '../../shared/base/errors.ts'
+import { readTextFile } from '../text-files.ts'
 
 /**
  * Returns a security option. Replaces the path of a seccomp profile by its content, because the engine may run on
@@ -13,7 +13,7 @@ export function securityOption(option: string): string {
     throw invalidArgument('security-opt', `Invalid --security-opt: ${JSON.stringify(option)}`)
   if (file === undefined || file === 'unconfined' || file === 'builtin') return option
   try {
-    return `seccomp=${JSON.stringify(JSON.parse(readFileSync(file, 'utf8')))}`
+    return `seccomp=${JSON.stringify(JSON.parse(readTextFile(file)))}`
   } catch (error) {
     if (error instanceof SyntaxError)
       throw invalidArgument('security-opt', `compacting json for seccomp profile (${file}) failed: ${error.message}`)

@@ -1,10 +1,10 @@
 /** Parses the values of service flags. `run` uses some of them too. */
-import { readFileSync } from 'node:fs'
 import { invalidArgument, messageOf } from '../../shared/base/errors.ts'
 import { flagError } from '../../shared/syntax/csv.ts'
 import { hostEntry, parseEnvFile } from '../../shared/syntax/entries.ts'
 import type { ServiceSpecObject } from '../swarm-types.ts'
 import { Flags, given, type Json } from '../parse/given-flags.ts'
+import { readTextFile } from '../text-files.ts'
 import { parsePairs } from '../values.ts'
 
 /** Finds the ids of secrets and configs by their names. */
@@ -13,15 +13,15 @@ export interface FileIdLookup {
   config(name: string): Promise<string>
 }
 
-/** @throws invalid-argument `env-file` */
+/** @throws invalid-argument `env-file`, `text-encoding` */
 export function readEnvFile(file: string, env: NodeJS.ProcessEnv): readonly string[] {
   let text: string
   try {
-    text = readFileSync(file, 'utf8')
+    text = readTextFile(file)
   } catch (error) {
     throw invalidArgument('env-file', messageOf(error))
   }
-  return parseEnvFile(text, env)
+  return parseEnvFile(text, file, env)
 }
 
 /**

@@ -1,8 +1,9 @@
 /** Gives `src/shared/compose` the files of this machine. */
-import { closeSync, lstatSync, openSync, readdirSync, readFileSync, readSync, statSync } from 'node:fs'
+import { closeSync, lstatSync, openSync, readdirSync, readSync, statSync } from 'node:fs'
 import { homedir } from 'node:os'
-import { invalidArgument, messageOf, systemErrorCode, unlessErrno } from '../../shared/base/errors.ts'
+import { hasCode, invalidArgument, messageOf, systemErrorCode, unlessErrno } from '../../shared/base/errors.ts'
 import type { ComposeDirectory, DirectoryEntry } from '../../shared/compose/files.ts'
+import { readSmallFile } from '../text-files.ts'
 
 /** Returns the process's current directory. */
 export function currentDirectory(): ComposeDirectory {
@@ -37,8 +38,9 @@ export function toLocalPath(path: string, platform = process.platform): string {
 
 function read(path: string): Uint8Array | undefined {
   try {
-    return readFileSync(path)
+    return readSmallFile(path)
   } catch (error) {
+    if (hasCode(error, 'file-too-large')) throw invalidArgument('compose-file', messageOf(error))
     // Python's virtual environments are often a directory named `.env`.
     const code = systemErrorCode(error)
     if (code === 'ENOENT' || (code === 'EISDIR' && path.endsWith('/.env'))) return undefined

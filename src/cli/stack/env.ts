@@ -1,6 +1,5 @@
 /** The commands `essaim stack env …`, for the variables that the cluster keeps with a stack. */
 import { posix } from 'node:path'
-import { buffer } from 'node:stream/consumers'
 import type { ApplyRequest } from '../../shared/api-types/releases.ts'
 import type { StackVariablesBody, StackVariablesUpdate } from '../../shared/api-types/stack-variables.ts'
 import { findKey, parseKey, toFileKey } from '../../shared/api-types/stack-variables.ts'
@@ -16,6 +15,7 @@ import type { Cli, CommandSpec, GroupSpec, OptionValues } from '../command.ts'
 import { renderListing, type Fields } from '../output/listing.ts'
 import { toLines } from '../output/releases.ts'
 import { toOutputText } from '../output/terminal-text.ts'
+import { readTextInput } from '../text-files.ts'
 import { currentDirectory } from './directory.ts'
 import { redeployPreviews } from './git.ts'
 import { addToResult, warn, withJsonResult } from '../json-result.ts'
@@ -104,7 +104,7 @@ async function readEnvFiles(cli: Cli, options: OptionValues): Promise<Variables>
   const ofPreviews = options['previews'] === true && { [PREVIEW_HOST]: `\${${PREVIEW_HOST}}` }
   const found: Record<string, string> = {}
   for (const path of paths) {
-    const text = path === '-' ? (await buffer(cli.stdin)).toString() : readText(currentDirectory(), path)
+    const text = path === '-' ? await readTextInput(cli.stdin) : readText(currentDirectory(), path)
     // Treat warnings as errors. Otherwise a password could be stored with a part missing.
     const refuse = (problem: string): never => {
       throw invalidArgument('bad-variable', problem)

@@ -1,5 +1,4 @@
 /** The commands for stacks that follow a repository: `essaim stack deploy --git`, `stack update` and `stack git`. */
-import { text as readStream } from 'node:stream/consumers'
 import { setTimeout as delay } from 'node:timers/promises'
 import {
   MAX_BRANCHES,
@@ -15,6 +14,7 @@ import type { Cli, CommandSpec, OptionSpec, OptionValues } from '../command.ts'
 import { toLines } from '../output/releases.ts'
 import { renderTable } from '../output/table.ts'
 import { registryAuthOf } from '../registry-auth.ts'
+import { readTextInput } from '../text-files.ts'
 import { announceWait } from '../waiting.ts'
 import { currentDirectory } from './directory.ts'
 import { isRefusal, showRelease } from './follow.ts'
@@ -69,7 +69,7 @@ async function readUpdate(cli: Cli, options: OptionValues): Promise<StackGitUpda
   const text = (name: string) => options[name] as string | undefined
   const list = (name: string) => options[name] as readonly string[] | undefined
   const readFile = async (path: string | undefined): Promise<string | undefined> =>
-    path && (path === '-' ? await readStream(cli.stdin) : readText(currentDirectory(), path)).trim()
+    path && (path === '-' ? await readTextInput(cli.stdin) : readText(currentDirectory(), path)).trim()
   const Previews = given<NonNullable<StackGitUpdate['Previews']>>({
     Pattern: text('previews'),
     Domain: text('previewDomain'),

@@ -1,10 +1,10 @@
 /** Says where the Compose files of a command come from. */
-import { text as readText } from 'node:stream/consumers'
 import type { ComposeDirectory } from '../../shared/compose/files.ts'
 import type { SearchOptions } from '../../shared/compose/find.ts'
 import { withMemory } from '../../shared/compose/load.ts'
 import { isLfsPointer } from '../../stacks/file-trees/local.ts'
 import type { Cli } from '../command.ts'
+import { readTextInput } from '../text-files.ts'
 import { currentDirectory, toComposePath, toLocalPath } from './directory.ts'
 import { refuseLfsPointers } from './upload-check.ts'
 
@@ -20,7 +20,7 @@ export async function readSource(cli: Cli, files: readonly string[] = []): Promi
     paths: files.map((path) => toComposePath(path)),
     directory: withMemory(withoutLfsPointers(currentDirectory())),
     environment: cli.env,
-    stdin: files.includes('-') ? await readText(cli.stdin) : '',
+    stdin: files.includes('-') ? await readTextInput(cli.stdin) : '',
   }
 }
 

@@ -2,6 +2,7 @@
 import { readFileSync } from 'node:fs'
 import { Command, Option } from 'commander'
 import { invalidArgument, systemErrorCode } from '../../shared/base/errors.ts'
+import { decodeText } from '../../shared/syntax/text.ts'
 import {
   toConfiguration,
   mergeSettings,
@@ -75,7 +76,7 @@ function settingsOf(command: Command): Settings {
 function settingsOfConfigFile(named: string | undefined): Settings {
   const file = named ?? DEFAULT_CONFIG_FILE
   try {
-    return settingsOfFile(readFileSync(file, 'utf8'), file)
+    return settingsOfFile(decodeText(readFileSync(file)), file)
   } catch (error) {
     if (systemErrorCode(error) === 'ENOENT' && named === undefined) return new Map()
     throw error

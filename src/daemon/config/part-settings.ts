@@ -6,6 +6,7 @@ import { readTextIfPresent } from '../../shared/base/read-state.ts'
 import type { EngineOptions } from '../../engine/index.ts'
 import type { NetworkPlaneOptions } from '../../overlay/index.ts'
 import { DEFAULT_REGISTRY_OPTIONS, type RegistryOptions } from '../../runtime/registry/endpoints.ts'
+import { decodeText } from '../../shared/syntax/text.ts'
 import { listCodePaths } from './code-paths.ts'
 import type { Configuration } from './configuration.ts'
 import { accountOf, DEFAULT_ACCOUNT, freeRange, subordinateIds, type IdRanges } from '../../runtime/userns/index.ts'
@@ -82,7 +83,7 @@ export function engineSettings(configuration: Configuration): Partial<EngineOpti
 function seccompProfile(setting: string): string {
   if (setting === 'unconfined') return setting
   try {
-    const text = readFileSync(setting, 'utf8')
+    const text = decodeText(readFileSync(setting))
     JSON.parse(text)
     return text
   } catch (error) {

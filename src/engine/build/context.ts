@@ -13,8 +13,9 @@ import {
 } from '../../shared/base/errors.ts'
 import { IgnoreRules } from '../../shared/api-types/dockerignore.ts'
 import { extract, resolveWithin } from '../../runtime/layers/index.ts'
-import { readTextInRoot, removeWhere, sealTree } from '../../runtime/tree/index.ts'
+import { readBytesInRoot, removeWhere, sealTree } from '../../runtime/tree/index.ts'
 import type { LoopbackAccess } from '../../runtime/registry/index.ts'
+import { decodeText } from '../../shared/syntax/text.ts'
 import type { ContextFiles, NamedContext, NamedFiles } from './contract.ts'
 import { isArchive } from './copy.ts'
 import { keepSources } from './files.ts'
@@ -211,13 +212,16 @@ export async function saveTo(source: Readable, directory: string, name: string, 
   }
 }
 
+/** Returns the text of a Dockerfile or a `.dockerignore`, or '' if there is none. */
+export const readBuildFile = (directory: string, path: string): string => decodeText(readBytesInRoot(directory, path))
+
 function readDockerfile(directory: string, name: string): string {
   // Like Docker, also accept `dockerfile` if the user named no file.
   const found = [name, ...(name === 'Dockerfile' ? ['dockerfile'] : [])].find(
     (each) => resolveWithin(directory, each) !== undefined,
   )
   if (found === undefined) throw invalidArgument('no-dockerfile', `Cannot locate specified Dockerfile: ${name}`)
-  return checkedDockerfile(readTextInRoot(directory, found), name)
+  return checkedDockerfile(readBuildFile(directory, found), name)
 }
 
 function checkedDockerfile(text: string, name: string): string {
@@ -231,7 +235,7 @@ function checkedDockerfile(text: string, name: string): string {
  */
 async function removeIgnored(directory: string, dockerfile: string, signal: AbortSignal): Promise<void> {
   const own = `${dockerfile}.dockerignore`
-  const listed = readTextInRoot(directory, resolveWithin(directory, own) === undefined ? '.dockerignore' : own)
+  const listed = readBuildFile(directory, resolveWithin(directory, own) === undefined ? '.dockerignore' : own)
   const text = dockerfile.startsWith(ADDED_DOCKERFILE) ? [listed, dockerfile, own].join('\n') : listed
   if (text === '') return
   const rules = new IgnoreRules(text)

@@ -56,6 +56,7 @@ export {
   openTop,
   readAccounts,
   readAccountsOnMount,
+  readBytesInRoot,
   readTextInRoot,
   sharedPathOf,
   statInRoot,

@@ -123,21 +123,25 @@ export function isEmptyDirectory(directory: number): boolean {
 }
 
 /**
- * Returns the text of a regular file. Returns '' when there is none or it is larger than `maxBytes`.
+ * Returns the content of a regular file. It is empty when there is none or it is larger than `maxBytes`.
  *
  * @throws the system's error if the file cannot be read
  */
-export function readTextInRoot(root: string, path: string, maxBytes = MAX_TEXT_BYTES): string {
-  return withRoot(root, (rootFd) => readText(rootFd, path, maxBytes))
+export function readBytesInRoot(root: string, path: string, maxBytes = MAX_TEXT_BYTES): Buffer {
+  return withRoot(root, (rootFd) => readBytes(rootFd, path, maxBytes))
 }
 
-function readText(rootFd: number, path: string, maxBytes: number, resolve = 0): string {
+/** As `readBytesInRoot`, for a file that a program has written in UTF-8. */
+export const readTextInRoot = (root: string, path: string, maxBytes?: number): string =>
+  readBytesInRoot(root, path, maxBytes).toString()
+
+function readBytes(rootFd: number, path: string, maxBytes: number, resolve = 0): Buffer {
   let fd: number
   try {
     fd = openFileInRoot(rootFd, path, resolve)
   } catch (error) {
     if (resolve === RESOLVE_NO_XDEV && systemErrorCode(error) === 'EXDEV') throw error
-    if (hasCode(error, 'not-a-file') || NO_FILE.includes(systemErrorCode(error) ?? '')) return ''
+    if (hasCode(error, 'not-a-file') || NO_FILE.includes(systemErrorCode(error) ?? '')) return Buffer.alloc(0)
     throw error
   }
   try {
@@ -145,7 +149,7 @@ function readText(rootFd: number, path: string, maxBytes: number, resolve = 0): 
     let length = 0
     for (let got = 1; got > 0 && length < buffer.length; length += got)
       got = readSync(fd, buffer, length, buffer.length - length, length)
-    return length > maxBytes ? '' : buffer.toString('utf8', 0, length)
+    return buffer.subarray(0, length > maxBytes ? 0 : length)
   } finally {
     closeSync(fd)
   }
@@ -162,8 +166,8 @@ interface Accounts {
  */
 export function readAccounts(rootFd: number, resolve = 0): Accounts {
   return {
-    passwd: readText(rootFd, '/etc/passwd', MAX_ACCOUNTS_BYTES, resolve),
-    group: readText(rootFd, '/etc/group', MAX_ACCOUNTS_BYTES, resolve),
+    passwd: readBytes(rootFd, '/etc/passwd', MAX_ACCOUNTS_BYTES, resolve).toString(),
+    group: readBytes(rootFd, '/etc/group', MAX_ACCOUNTS_BYTES, resolve).toString(),
   }
 }
 

@@ -8,6 +8,7 @@ import { Allowance } from '../base/allowance.ts'
 import { splitCleanPath } from '../base/clean-path.ts'
 import { invalidArgument } from '../base/errors.ts'
 import { Glob } from '../base/glob.ts'
+import { hasInvalidBytes, invalidEncoding } from '../syntax/text.ts'
 
 interface Rule {
   readonly glob: Glob
@@ -87,6 +88,8 @@ function parsePatterns(text: string): readonly Pattern[] {
 
 function parsePattern(line: string): readonly Pattern[] {
   if (line.startsWith('#')) return []
+  // Such a pattern would not match its file, which may be a secret.
+  if (hasInvalidBytes(line)) throw invalidEncoding('.dockerignore')
   const text = line.trim()
   const keeps = text.startsWith('!')
   // The root itself cannot be excluded.

@@ -1,6 +1,7 @@
 /** Parses `.env` and the files of `env_file`. Follows compose-spec, 05-services.md ("Env_file format"). */
 import type { VariableLine } from '../api-types/stack-variables.ts'
 import { invalidArgument } from '../base/errors.ts'
+import { hasInvalidBytes, invalidEncoding } from '../syntax/text.ts'
 import { escapeDollars, interpolate, listNames, valueOf, type Environment } from './interpolate.ts'
 
 const BLANK = /\s*(?:#.*\s*)*/y
@@ -49,11 +50,18 @@ export function parseEnvLines(text: string, path: string): readonly EnvLine[] {
     at += found?.[0].length ?? 0
     return found
   }
+  let line = 1
+  let entryStart = 0
   for (take(BLANK); at < text.length; take(BLANK)) {
-    const place = `${path}:${text.slice(0, at).split('\n').length}`
+    line += text.slice(entryStart, at).split('\n').length - 1
+    entryStart = at
+    const place = `${path}:${line}`
     const [, name, separator] = take(NAME) ?? []
     const written = separator === undefined ? undefined : take(VALUE)
-    if (name === undefined || written === null)
+    const isMalformed = name === undefined || written === null
+    const entry = text.slice(entryStart, isMalformed ? undefined : at)
+    if (hasInvalidBytes(isMalformed ? entry.replace(/\n[^]*/, '') : entry)) throw invalidEncoding(place)
+    if (isMalformed)
       throw invalidArgument('compose-file', `${place}: expected NAME=value, NAME='value' or NAME="value"`)
     lines.push({ Name: name, place, ...(written && { Template: toTemplate(written) }) })
   }

@@ -1,6 +1,7 @@
 /** The files that a Compose file may refer to, and their paths. Paths have the form of Linux. */
 import { resolvePath } from '../base/clean-path.ts'
 import { invalidArgument } from '../base/errors.ts'
+import { decodeText } from '../syntax/text.ts'
 import { errorAt } from './errors.ts'
 
 /** The client reads them from its disk. A browser gets them from its user. */
@@ -38,7 +39,7 @@ export function readBytes(directory: ComposeDirectory, path: string, place?: str
 
 /** @throws invalid-argument `compose-file` */
 export function readText(directory: ComposeDirectory, path: string, place?: string): string {
-  return new TextDecoder().decode(readBytes(directory, path, place))
+  return decodeText(readBytes(directory, path, place))
 }
 
 export const isAbsolute = (path: string): boolean => path.startsWith('/')

@@ -1,15 +1,27 @@
 /** Parses environment variables and host names, as flags and Compose files give them. */
 import { flagError } from './csv.ts'
+import { hasInvalidBytes, invalidEncoding } from './text.ts'
 
 type Variables = Readonly<Record<string, string | undefined>>
 
-/** Returns the `NAME=value` entries of a file for `--env-file`. A name without a value is read from `env`. */
-export function parseEnvFile(text: string, env: Variables): readonly string[] {
-  return text
-    .split(/\r?\n/)
-    .map((line) => line.trimStart())
-    .filter((line) => line !== '' && !line.startsWith('#'))
-    .flatMap((line) => (line.includes('=') || env[line] !== undefined ? envEntry(line, env) : []))
+/** Returns the lines of a file that are neither blank nor comments. @throws invalid-argument `text-encoding` */
+export function listEntries(text: string, file: string): readonly string[] {
+  return text.split(/\r?\n/).flatMap((line, index) => {
+    const entry = line.trimStart()
+    if (entry === '' || entry.startsWith('#')) return []
+    if (hasInvalidBytes(entry)) throw invalidEncoding(`${file}:${index + 1}`)
+    return entry
+  })
+}
+
+/**
+ * Returns the `NAME=value` entries of a file for `--env-file`. A name without a value is read from `env`.
+ * @throws invalid-argument `text-encoding`
+ */
+export function parseEnvFile(text: string, file: string, env: Variables): readonly string[] {
+  return listEntries(text, file).flatMap((line) =>
+    line.includes('=') || env[line] !== undefined ? envEntry(line, env) : [],
+  )
 }
 
 /**

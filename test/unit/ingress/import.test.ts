@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, test } from 'node:test'
 import { HttpService } from '../../../proto/gen/dispatcher.ts'
-import { readTraefikFile } from '../../../src/cli/traefik-files.ts'
+import { readTraefikFiles } from '../../../src/cli/traefik-files.ts'
 import { addImport, importedItems, importedService, linkRoutes } from '../../../src/shared/http-routes/index.ts'
 import { settingsOf, sourcesOfServices, type Labels, type Route } from '../../../src/shared/http-routes/index.ts'
 
@@ -14,7 +14,7 @@ after(() => rmSync(directory, { recursive: true }))
 
 function read(text: string, name = 'traefik.yml'): Labels {
   writeFileSync(join(directory, name), text)
-  return readTraefikFile(join(directory, name), { TRUSTED: '192.0.2.0/24' })
+  return readTraefikFiles([join(directory, name)], { TRUSTED: '192.0.2.0/24' })
 }
 
 const imported = (yaml: string): HttpService => importedService(addImport({}, read(yaml)).labels)
@@ -36,6 +36,14 @@ const summary = (...services: HttpService[]): readonly string[] =>
   )
 
 const LAN = 'http: { middlewares: { lan: { ipAllowList: { sourceRange: [10.0.0.0/8] } } } }\n'
+
+test('stack files are merged before their Traefik service is read', () => {
+  const base = join(directory, 'base.yml')
+  const production = join(directory, 'production.yml')
+  writeFileSync(base, 'services: { proxy: { image: traefik, command: --entrypoints.web.address=:8000 } }')
+  writeFileSync(production, 'services: { proxy: { command: --entrypoints.web.address=:80 } }')
+  assert.deepEqual(readTraefikFiles([base, production], {}), { 'entrypoints.web.address': ':80' })
+})
 
 test('YAML, TOML, flags and variables give the same import', () => {
   const expected = {

@@ -14,13 +14,13 @@ import {
 import { hasClass, hasCode, notImplemented } from '../../../shared/base/errors.ts'
 import { ignorePatterns } from '../../../shared/api-types/dockerignore.ts'
 import type { AuthConfig } from '../../../shared/api-types/images.ts'
+import { readBuildFile } from '../context.ts'
 import type { BuildRequest, ContextFiles, ContextSource, SshAgent } from '../contract.ts'
 import { receiveDirectory } from './file-sync.ts'
 import type { FrontendAttributes } from './request.ts'
 import type { Session } from './session.ts'
 import type { Trace } from './trace.ts'
 import { resolveWithin } from '../../../runtime/layers/index.ts'
-import { readTextInRoot } from '../../../runtime/tree/index.ts'
 
 /** Address of an archive that the client reads from its standard input. Source: BuildKit, session/upload. */
 const UPLOADED = /^https?:\/\/buildkit-session(\/.*)$/
@@ -72,12 +72,11 @@ export class ClientFiles implements ContextSource {
         signal,
       })
       status('transferring dockerfile:', bytes, true)
-      this.#dockerfile =
-        readTextInRoot(definition, name) || readTextInRoot(definition, join(dirname(name), 'dockerfile'))
+      this.#dockerfile = readBuildFile(definition, name) || readBuildFile(definition, join(dirname(name), 'dockerfile'))
     })
     const own = `${name}.dockerignore`
     const hasOwn = resolveWithin(definition, own) !== undefined
-    this.#ignored = hasOwn ? readTextInRoot(definition, own) : await this.#ignoreList(MAIN_DIRECTORY, signal)
+    this.#ignored = hasOwn ? readBuildFile(definition, own) : await this.#ignoreList(MAIN_DIRECTORY, signal)
     return this.#dockerfile
   }
 
@@ -128,7 +127,7 @@ export class ClientFiles implements ContextSource {
         signal,
       })
       status('transferring context:', bytes, true)
-      return readTextInRoot(directory, '.dockerignore')
+      return readBuildFile(directory, '.dockerignore')
     })
   }
 }

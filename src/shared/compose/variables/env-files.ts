@@ -54,7 +54,7 @@ function readEnvFile(project: ComposeFile, place: string, entry: EnvFileEntry): 
   const { format } = entry
   if (format === '') return { ...about, lines: parseEnvLines(text, path) }
   if (format !== 'raw') throw errorAt(place, `${place}: format must be raw or left out, not ${format}`)
-  const pairs = Object.entries(parsePairs(parseRawEnvFile(text, environment)))
+  const pairs = Object.entries(parsePairs(parseRawEnvFile(text, path, environment)))
   return { ...about, lines: pairs.map(([Name, value]) => ({ Name, Template: escapeDollars(value ?? '') })) }
 }
 

@@ -1,5 +1,6 @@
 /** Finds the places at which a project's Compose files refer to variables. */
 import { resolvePath } from '../../base/clean-path.ts'
+import { decodeText } from '../../syntax/text.ts'
 import { listReferences, type EnvLine } from '../env-file.ts'
 import { formatPlace, listNames, listRequiredNames, type Path } from '../interpolate.ts'
 import type { ComposeFile } from '../load.ts'
@@ -52,7 +53,7 @@ export function readLabelFiles(
 ): readonly (readonly [string, string])[] {
   const written = [service, ...(service.pre_start ?? [])].flatMap((each) => each.label_file ?? [])
   const paths = written.map((path) => resolvePath(directory.workingDir, path))
-  return paths.map((path) => [path, new TextDecoder().decode(directory.read(path))])
+  return paths.map((path) => [path, decodeText(directory.read(path) ?? new Uint8Array())])
 }
 
 function findInText(path: Path, text: string): readonly Reference[] {
