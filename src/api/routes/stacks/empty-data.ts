@@ -45,12 +45,14 @@ export async function findEmptyData(
   }))
 }
 
-/** Returns the service's next spec, with the slot volumes that the leader will probably keep. */
+/** Returns the service's next spec, with the slot volumes that the leader will certainly keep. */
 function toNextSpec(current: ServiceSpec | undefined, desired: DesiredStack | undefined): ServiceSpec | undefined {
-  const { spec, imageVolumes } = desired?.services.find(({ name }) => name === current?.annotations?.name) ?? {}
+  const { spec, imageVolumes, dockerfile } =
+    desired?.services.find(({ name }) => name === current?.annotations?.name) ?? {}
   if (spec === undefined) return undefined
-  if (imageVolumes === undefined) return keepSlotVolumes(current, spec)
-  return withSlotVolumes(spec, classifyPaths(spec, imageVolumes.paths).data)
+  // Only the leader knows whether a build still gets the volumes of its earlier base image.
+  const paths = imageVolumes?.paths ?? dockerfile?.volumes
+  return paths ? withSlotVolumes(spec, classifyPaths(spec, paths).data) : keepSlotVolumes(current, spec)
 }
 
 /** Returns the source for each replica. The volumes of other slots count as not empty. */

@@ -1,12 +1,13 @@
 /** Chooses the restore points for `essaim stack rollback --data`, so that the earlier code gets consistent data. */
 import { PointKind } from '../../../../../proto/gen/objects.ts'
-import type { Release, ReleasePoint, ReleaseService, RestorePoint } from '../../../../../proto/gen/objects.ts'
+import type { Release, ReleasePoint, ReleaseService, RestorePoint, Volume } from '../../../../../proto/gen/objects.ts'
 import { failedPrecondition, invalidArgument } from '../../../../shared/base/errors.ts'
 import { findServiceDatabase } from '../../../../shared/service-spec/databases.ts'
 import type { ReadView } from '../../../store/index.ts'
 import { listMigrationRuns } from '../../../volumes/index.ts'
-import { mayBeUnsaved } from '../../../volumes/writers.ts'
-import { isDispensable, listChangedData, listLaterReleases, mayHaveMigratedAtStart } from '../model/data-history.ts'
+import { listWriters, mayBeUnsaved } from '../../../volumes/writers.ts'
+import { hasExchangedData, isDispensable, listChangedData } from '../model/data-history.ts'
+import { listLaterReleases, mayHaveMigratedAtStart } from '../model/data-history.ts'
 import { isOtherServer } from '../model/databases.ts'
 import type { Draft } from './draft.ts'
 import { withCurrentSlotVolumes } from './slot-volumes.ts'
@@ -57,7 +58,7 @@ export function choosePoints(draft: Draft, dataTarget: DataTarget): readonly Res
   for (const choice of choices) refuseGap(view, choice, later)
   for (const database of listEntries(view, dataTarget.code).filter((entry) => isDatabase(view, entry))) {
     requireDatabase(view, database, { ...dataTarget, points })
-    askAboutSplit(draft, database, choices)
+    askAboutSplit(draft, database, choices, later)
   }
   return points
 }
@@ -167,20 +168,43 @@ function requireDatabase(
   database: ReleaseService,
   { target, keep, points }: DataTarget & { readonly points: readonly RestorePoint[] },
 ): void {
-  const unsaved = listWrittenVolumes(view, database).filter((volume) => mayBeUnsaved(view, volume))
-  const settled = [...keep, ...unsaved.map(({ name }) => name), ...points.map(({ volume }) => volume?.name)]
-  const missing = listDataNames(view, database).find((name) => !settled.includes(name))
-  const gap = listLaterReleases(view, target).find((release) =>
-    mayHaveChanged(view, release, ({ name }) => name === database.name),
+  const later = listLaterReleases(view, target)
+  const exempt = listWrittenVolumes(view, database).filter(
+    (volume) => mayBeUnsaved(view, volume) || isUnusedIn(view, later, volume),
   )
+  const settled = [...keep, ...exempt.map(({ name }) => name), ...points.map(({ volume }) => volume?.name)]
+  const missing = listDataNames(view, database).find((name) => !settled.includes(name))
+  const gap = later.find((release) => mayHaveChanged(view, release, ({ name }) => name === database.name))
   if (missing !== undefined && gap !== undefined) throw explainGap(gap, missing)
 }
 
+/**
+ * Returns true if the volume still has its data from before these releases. For example, a rollback with data has
+ * returned to an image that does not declare it.
+ */
+function isUnusedIn(view: ReadView, releases: readonly Release[], volume: Volume): boolean {
+  const mayWrite = (release: Release): boolean =>
+    listEntries(view, release).some(
+      // A rollback with data stops the earlier version before it takes its points.
+      ({ spec, before }) => writesTo(spec, volume) || (writesTo(before, volume) && !hasExchangedData(release)),
+    )
+  return listWriters(view, volume).length === 0 && !releases.some(mayWrite)
+}
+
 /** Asks if a database's volumes would be from different times. Its tables and its log may be in separate volumes. */
-function askAboutSplit(draft: Draft, database: ReleaseService, choices: readonly Choice[]): void {
-  const volumes = listWrittenVolumes(draft.writer.view, database)
-  const own = volumes.map(({ id }) => choices.find(({ point }) => point.volume?.id === id))
-  const moments = new Set(own.map((choice) => (choice?.isSubstitute === true ? choice.point.id : choice?.undone)))
-  if (moments.size < 2) return
+function askAboutSplit(
+  draft: Draft,
+  database: ReleaseService,
+  choices: readonly Choice[],
+  later: readonly Release[],
+): void {
+  const { view } = draft.writer
+  const findMoment = (volume: Volume): string | number | undefined => {
+    const choice = choices.find(({ point }) => point.volume?.id === volume.id)
+    if (choice === undefined) return isUnusedIn(view, later, volume) ? later[0]?.number : undefined
+    return choice.isSubstitute ? choice.point.id : choice.undone
+  }
+  const volumes = listWrittenVolumes(view, database)
+  if (new Set(volumes.map(findMoment)).size < 2) return
   draft.report({ kind: 'split-volumes', service: database.name, volumes: volumes.map(({ name }) => name) })
 }

@@ -4,6 +4,7 @@ import type { DesiredStack } from '../../../../../proto/gen/releases.ts'
 import { nameOf } from '../../../../shared/service-spec/lookups.ts'
 import { DATA_LABEL, SCRATCH_LABEL, SLOT_PLACEHOLDER } from '../../../../shared/api-types/slot-volumes.ts'
 import { toSlotVolumeSource } from '../../../../shared/api-types/slot-volumes.ts'
+import { locateDirectory } from '../../../../shared/service-spec/data-mounts.ts'
 import { keepSlotVolumes, listSlotPaths } from '../../../../shared/service-spec/slot-volumes.ts'
 import {
   MAX_IMAGE_VOLUMES,
@@ -88,7 +89,10 @@ function predictVolumes(view: ReadView, { dockerfile, spec }: Entry, model: Serv
     (entry) => entry.dockerfile !== undefined && imageOf(entry.spec) === imageOf(model.spec),
   )
   const replaced = dockerfile ? (built?.dockerfile?.volumes ?? []) : []
-  return [...new Set([...declared, ...before.filter((path) => !replaced.includes(path))])]
+  const kept = listSlotPaths(model.spec)
+  // A mount that moves up follows an image whose volume has moved too, as with postgres:18.
+  const hasMoved = (path: string): boolean => !kept.includes(path) && locateDirectory(spec.task, path) !== undefined
+  return [...new Set([...declared, ...before.filter((path) => !replaced.includes(path) && !hasMoved(path))])]
 }
 
 /** Returns the spec of an earlier release. If that release knew nothing of slot volumes, it gets the current ones. */

@@ -206,6 +206,19 @@ test('a repeated rollback with data changes nothing, and names the command that 
   assert.deepEqual(listRestoredReleases(scene, 4), [3, 3])
 })
 
+test("a rollback with data is undone although only the database's newer image has a slot volume", async () => {
+  const scene = await startWithoutMigration()
+  const db = { image: 'postgres:16.9', volume: 'shop_db', imageVolumes: ['/config'] }
+  await scene.deploy({
+    services: { ...withoutMigration(1).services, db: { ...db, image: 'postgres:16.1', imageVolumes: [] } },
+  })
+  await scene.deploy({ services: { ...withoutMigration(1).services, db } })
+  assert.equal((await scene.deploy(WITH_DATA)).State, 'complete')
+  assert.equal((await scene.deploy(withData({ number: 3 }))).State, 'complete')
+  assert.deepEqual([scene.imageOf('shop_db'), listRestoredReleases(scene, 5)], ['postgres:16.9', [4]])
+  assert.ok(scene.tasks('shop_db')[0]?.volumeIds.includes(volumeOf(scene, 'shop_db.config.1').id))
+})
+
 test('a database without a point stops a rollback with data, until the user keeps it by its right name', async () => {
   const scene = await startShop()
   await scene.deploy(version(2, labelled('off')))

@@ -214,6 +214,13 @@ test('the volumes of an image that no manager can read are adopted after the rel
   assert.deepEqual([pathsOf(scene), listAdopted(scene).length, scene.starts.length], [['/uploads'], 1, 1])
 })
 
+test("an unread image does not get its predecessor's volume within a mount that has moved up", async () => {
+  const scene = await start()
+  await deploy(scene, web({ image: 'store:1', volume: 'rows', imageVolumes: [DATA] }))
+  await deploy(scene, web({ image: 'store:2', uploads: ['var'] }))
+  assert.deepEqual(pathsOf(scene), [])
+})
+
 test('a worker cannot add a volume to an image that a release has read', async () => {
   const scene = await start()
   await deploy(scene, web({ imageVolumes: [] }))
