@@ -74,6 +74,24 @@ test('a release asks about a key that its listing has no room for, and about a d
   assert.match(await inProject(writable), /replaces \.\/www, so production may lose/)
 })
 
+test('the releases of a large directory share its unchanged files, and a rollback restores a deleted one', async () => {
+  const inProject = (script: string) => scene.run(`exec 2>&1; mkdir -p layers/www; cd layers; ${script}`)
+  const deploy = (change: string) => inProject(`${change}; git add -A; essaim stack deploy layers`)
+  const readPages = () => inProject(`essaim exec layers_web sh -c 'cat /www/*.html; wc -c </www/large'`)
+  const compose = toCompose({ volumes: ['./www:/www:ro'] })
+  await deploy(`echo '${compose}' >compose.yaml; git init -q; head -c 5000000 /dev/urandom >www/large; printf a >www/a.html`)
+  await deploy('printf A >www/a.html; printf B >www/b.html')
+  assert.equal(await readPages(), 'AB5000000')
+  const listBases = `essaim image ls -q 'build.invalid/layers/*' | xargs essaim image inspect -f '{{index .RootFS.Layers 0}}'`
+  const [first, ...others] = (await inProject(listBases)).split('\n')
+  assert.deepEqual(others, [first])
+
+  await deploy('rm www/a.html')
+  assert.equal(await readPages(), 'B5000000')
+  await inProject('essaim stack rollback layers')
+  assert.equal(await readPages(), 'AB5000000')
+})
+
 test('a stack that starts to follow its repository keeps or asks about untracked files, and its preview has none', async () => {
   const compose = toCompose({ volumes: ['./certs:/certs:ro', './data:/data'] })
   scene.commit('news', { 'compose.yaml': compose, '.gitignore': '*.key', 'certs/a': '1', 'data/a': '1' })

@@ -128,6 +128,14 @@ export interface BuildCachePruneReport {
   readonly spaceReclaimed: number
 }
 
+/** `parentId` is '' for the lowest layer. `inputs` is a JSON value that identifies the layer's content. */
+export interface LayerSteps {
+  /** Returns the id of the image that `add` has made with these arguments, if the node still has it. */
+  find(parentId: string, inputs: unknown): Promise<string | undefined>
+  /** Returns the id of the new image. @throws resource-exhausted `no-space`; the archive's error */
+  add(parentId: string, inputs: unknown, archive: Readable): Promise<string>
+}
+
 export interface Builder {
   /** Removes the leftovers of an interrupted process. */
   start(): Promise<void>
@@ -139,6 +147,12 @@ export interface Builder {
    * @throws invalid-argument `bad-dockerfile`; the error of a failed step
    */
   build(request: BuildRequest, reporter: BuildReporter, signal: AbortSignal): Promise<string>
+  /** Runs a build that has no Dockerfile. No image of its steps can be removed until `make` ends. */
+  assemble<T>(
+    confinement: Pick<BuildConfinement, 'scope' | 'isPreview'>,
+    make: (steps: LayerSteps) => Promise<T>,
+    signal: AbortSignal,
+  ): Promise<T>
   /** Opens the files of a built image for reading. The caller must close the tree. @throws not-found `no-such-image` */
   open(imageId: string): Promise<ImageTree>
   /** Returns the running builds that use an image. */

@@ -24,6 +24,7 @@ import { CacheDirectories } from './cache-directories.ts'
 import type { BuildCachePrune, BuildCachePruneReport, Builder, BuildRequest } from './contract.ts'
 import type { BuildReporter } from './reporter.ts'
 import { DiskGuard, type BuildDisk } from './disk-guard.ts'
+import { createLayerSteps } from './layer-steps.ts'
 
 export type * from './contract.ts'
 export type * from './reporter.ts'
@@ -41,6 +42,9 @@ interface Running {
   readonly end: AbortController
   readonly done: Promise<unknown>
 }
+
+type RunControl = Pick<BuildRun, 'signal' | 'holds'>
+type GuardedWork<T> = (run: RunControl, guard: DiskGuard) => Promise<T>
 
 export function createBuilder(options: BuilderOptions): Builder {
   return new ImageBuilder(options)
@@ -80,11 +84,22 @@ class ImageBuilder implements Builder {
     await this.#caches.stop()
   }
 
-  async build(request: BuildRequest, reporter: BuildReporter, signal: AbortSignal): Promise<string> {
+  build(given: BuildRequest, reporter: BuildReporter, signal: AbortSignal): Promise<string> {
+    return this.#run(given.confinement?.isPreview === true, signal, async (run, guard) => {
+      const request = { ...given, container: await guard.limitFiles(given.container) }
+      return await this.#build({ ...run, request, reporter })
+    })
+  }
+
+  readonly assemble: Builder['assemble'] = ({ scope, isPreview }, make, signal) =>
+    this.#run(isPreview === true, signal, (run) => make(createLayerSteps(this.#options.images, { ...run, scope })))
+
+  /** Runs work that `stop` and a full disk abort, and that `usersOf` knows. */
+  async #run<T>(isPreview: boolean, signal: AbortSignal, work: GuardedWork<T>): Promise<T> {
     const end = new AbortController()
     const holds = new Set<string>()
     const startedMs = this.#options.clock.wallMs()
-    const done = this.#buildGuarded({ request, reporter, signal: AbortSignal.any([signal, end.signal]), holds })
+    const done = this.#runGuarded(isPreview, { signal: AbortSignal.any([signal, end.signal]), holds }, work)
     const running: Running = { id: newLocalId(), startedMs, holds, end, done }
     this.#running.add(running)
     try {
@@ -94,12 +109,11 @@ class ImageBuilder implements Builder {
     }
   }
 
-  async #buildGuarded(run: Omit<BuildRun, 'scratch'>): Promise<string> {
-    using guard = new DiskGuard(this.#options, run.request.confinement?.isPreview === true)
+  async #runGuarded<T>(isPreview: boolean, { signal, holds }: RunControl, work: GuardedWork<T>): Promise<T> {
+    using guard = new DiskGuard(this.#options, isPreview)
     await guard.start()
-    const request = { ...run.request, container: await guard.limitFiles(run.request.container) }
     try {
-      return await this.#build({ ...run, request, signal: AbortSignal.any([run.signal, guard.signal]) })
+      return await work({ holds, signal: AbortSignal.any([signal, guard.signal]) }, guard)
     } catch (error) {
       throw guard.explain(error)
     }

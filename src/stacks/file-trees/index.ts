@@ -12,5 +12,5 @@
  */
 export { TREE_DIGEST, type TreeMember } from './format.ts'
 export { LocalTrees, type ScanOptions } from './local.ts'
-export { FileStore, type FileStoreOptions, type StackFiles } from './store.ts'
-export { sendTree, type ObjectSource } from './transfer.ts'
+export { BLOCK_BYTES, FileStore, type FileStoreOptions, type StackFiles } from './store.ts'
+export { joinChunks, sendTree, type ObjectSource } from './transfer.ts'

@@ -51,7 +51,7 @@ export async function sendTree(
     if (missing.length > 0 && missing.every((digest) => sent.has(digest)) && (repeats += 1) > MAX_REPEATS)
       throw failedPrecondition('upload-stuck', 'the receiver does not keep the files that it gets')
     for (const digest of missing) sent.add(digest)
-    const objects = Readable.from(joined(packObjects(source, missing, onSent)), { objectMode: false })
+    const objects = Readable.from(joinChunks(packObjects(source, missing, onSent)), { objectMode: false })
     // An error destroys the compressor, whose reader reports it.
     missing = await exchange(pipeline(objects, createZstdCompress(), () => undefined))
   } while (missing.length > 0)
@@ -69,7 +69,8 @@ async function* packObjects(source: ObjectSource, digests: readonly string[], on
   }
 }
 
-async function* joined(chunks: AsyncIterable<Buffer>): AsyncGenerator<Buffer> {
+/** Joins small chunks, because each write to a stream has its cost. */
+export async function* joinChunks(chunks: AsyncIterable<Buffer>): AsyncGenerator<Buffer> {
   const waiting: Buffer[] = []
   let bytes = 0
   for await (const chunk of chunks) {

@@ -1,7 +1,7 @@
 /** The leader's side of one build: it prepares the node, follows the build, and has the result copied. */
 import type { BuildStep } from '../../../proto/gen/builds.ts'
 import { ImageBuild, NodeRole, type BuildSpec, type Node } from '../../../proto/gen/objects.ts'
-import { SHIPPED_DOCKERFILE, toBuiltTag } from '../../shared/releases/built-images.ts'
+import { isShippedPlaceholder, SHIPPED_DOCKERFILE, toBuiltTag } from '../../shared/releases/built-images.ts'
 import {
   EssaimError,
   failedPrecondition,
@@ -138,6 +138,7 @@ function toOrder(build: RemoteBuild, bases: BuildOrder['bases']): BuildOrder {
     stack,
     uploadScope,
     name,
+    mountedBy: isShippedPlaceholder(name) && dockerfile === SHIPPED_DOCKERFILE ? spec.service : undefined,
     context,
     paths: spec.part?.paths,
     contexts: toOrderedContexts(spec),
@@ -178,7 +179,7 @@ async function follow({ peers, logs, clock }: ImageParts, build: RemoteBuild, or
       const silence = clock.after(SILENCE_MS, () => socket.destroy(new Error('the node is silent')))
       const event = await readMessage(socket, BUILD_EVENT).finally(() => silence.clear())
       // The steps that pack mounted files are not the user's.
-      if (event.log && build.spec.dockerfile !== SHIPPED_DOCKERFILE) logs.append(workKey, event.log)
+      if (event.log && order.mountedBy === undefined) logs.append(workKey, event.log)
       if (event.built !== undefined) return event.built
       if (event.failure !== undefined) throw toError(event.failure)
     }

@@ -2,7 +2,7 @@
 import { bestEffort } from '../../shared/base/best-effort.ts'
 import { toBuiltTag } from '../../shared/releases/built-images.ts'
 import { failedPrecondition, hasCode } from '../../shared/base/errors.ts'
-import type { BuildReporter, BuildRequest } from '../../engine/build/index.ts'
+import type { BuildReporter, BuildRequest, LayerSteps } from '../../engine/build/index.ts'
 import { Printer } from '../../engine/build/printer.ts'
 import type { BuildEvent, BuildOrder } from '../../shared/peer/calls/builds.ts'
 import { parseRestriction, withRestriction } from '../../shared/causes/restrictions.ts'
@@ -10,9 +10,12 @@ import { toImageVolumes } from '../../shared/service-spec/slot-volumes.ts'
 import { formatMebibytes } from '../../shared/base/units.ts'
 import type { ImageParts } from './parts.ts'
 import { toHostConfig, watchLimits } from './limits.ts'
+import { packMountedTree } from './mounted-files.ts'
 import { listBuiltTags, toScope } from './node-images.ts'
 import type { RedactedOutput } from './output.ts'
 import { OrderedInputs, type OrderedBuild } from './build-inputs.ts'
+
+type BuiltImage = NonNullable<BuildEvent['built']>
 
 /** The exit code of a command that the kernel has killed. */
 const KILLED = 137
@@ -53,20 +56,39 @@ class StagePrinter extends Printer {
  * `build-too-large`; deadline-exceeded `build-timeout`; data-loss `object-damaged`; permission-denied `unknown-image`;
  * the errors of the Dockerfile
  */
-export async function runBuild(parts: ImageParts, run: OrderedBuild): Promise<NonNullable<BuildEvent['built']>> {
-  const { builder, images, clock, dataRoot } = parts
-  const { order, output } = run
-  using limits = watchLimits(clock, dataRoot, order.limits)
-  const signal = AbortSignal.any([run.signal, limits.signal])
+export async function runBuild(parts: ImageParts, run: OrderedBuild): Promise<BuiltImage> {
+  const { order } = run
+  using limits = watchLimits(parts.clock, parts.dataRoot, order.limits)
+  const limited = { ...run, signal: AbortSignal.any([run.signal, limits.signal]) }
+  return await (order.mountedBy === undefined ? runDockerfile(parts, limited) : packFiles(parts, limited, order.mountedBy))
+}
+
+async function packFiles({ builder, images, store, clock }: ImageParts, { order, signal }: OrderedBuild, service: string) {
+  const mounted = { files: store.of(order.uploadScope), tree: order.context, service, nowMs: clock.wallMs() }
+  const confinement = { scope: toScope(order.stack, order), isPreview: order.isPreview }
+  const make = async (steps: LayerSteps): Promise<BuiltImage> => ({
+    ...(await tagResult(images, order, await packMountedTree(steps, mounted))),
+    hasTriggers: false,
+  })
+  return await builder.assemble(confinement, make, signal)
+}
+
+async function tagResult(images: ImageParts['images'], { name }: BuildOrder, id: string) {
+  const { targetDigest: digest, architecture, config } = images.resolve(id)
+  await images.tag(id, toBuiltTag(name, digest))
+  return { digest, architecture, volumes: toImageVolumes(Object.keys(config.Volumes ?? {})) }
+}
+
+async function runDockerfile(parts: ImageParts, run: OrderedBuild): Promise<BuiltImage> {
+  const { builder, images } = parts
+  const { order, output, signal } = run
   const inputs = new OrderedInputs(parts, run)
   const printer = new StagePrinter(output)
   try {
     const id = await builder.build(await toRequest(parts, order, inputs), printer, signal)
-    const { targetDigest: digest, architecture, config } = images.resolve(id)
-    await images.tag(id, toBuiltTag(order.name, digest))
+    const result = await tagResult(images, order, id)
     await tagStages(parts, order, 'cache', printer.stageImages)
-    const volumes = toImageVolumes(Object.keys(config.Volumes ?? {}))
-    return { digest, architecture, hasTriggers: inputs.hasTriggers, volumes }
+    return { ...result, hasTriggers: inputs.hasTriggers }
   } catch (error) {
     await tagStages(parts, order, 'failed', printer.stageImages)
     signal.throwIfAborted()
@@ -88,8 +110,7 @@ async function toRequest(parts: ImageParts, order: BuildOrder, inputs: OrderedIn
   const { stack, context, paths, dockerfile, secrets, bases } = order
   // A base image can have ONBUILD instructions.
   const mayRun = /^\s*RUN\b/im.test(dockerfile) || Object.keys(bases).length > 0
-  // Shipped files have another name in each version, and would push out the contexts that are used again.
-  const files = await inputs.openFiles(mayRun ? order.name : '', { tree: context, paths })
+  const files = await inputs.openFiles(order.name, { tree: context, paths })
   return {
     context: { ...files, dockerfile: async () => dockerfile },
     contexts: await inputs.openNamed(),

@@ -1,10 +1,12 @@
 /** Trees of files: from a directory through a pack into the store, and out into a directory again. */
 import assert from 'node:assert/strict'
+import { execFileSync } from 'node:child_process'
 import { hash } from 'node:crypto'
 import * as fs from 'node:fs'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { Readable } from 'node:stream'
+import { buffer } from 'node:stream/consumers'
 import { after, test } from 'node:test'
 import { constants, createZstdCompress, zstdCompressSync } from 'node:zlib'
 import * as fc from 'fast-check'
@@ -12,6 +14,8 @@ import { systemClock } from '../../../src/shared/base/clock.ts'
 import { ProjectFiles } from '../../../src/cli/stack/project-files.ts'
 import { FileStore, LocalTrees, sendTree, type StackFiles } from '../../../src/stacks/file-trees/index.ts'
 import { Checkouts } from '../../../src/stacks/images/checkout.ts'
+import { packMountedTree } from '../../../src/stacks/images/mounted-files.ts'
+import type { LayerSteps } from '../../../src/engine/build/index.ts'
 import { readPack } from '../../../src/stacks/file-trees/transfer.ts'
 import { jumpClock, YEAR_MS } from '../../kit/wrong-date.ts'
 
@@ -75,8 +79,7 @@ const packOf = (text: string): Readable => Readable.from([zstdCompressSync(text)
 const pack = (...objects: readonly string[]): Readable =>
   packOf(objects.map((text) => header(digestOf(text), Buffer.byteLength(text)) + text).join(''))
 
-test('a checkout equals the uploaded directory, whatever it held before, and writes nothing outside', async () => {
-  const outside = newDirectory()
+function anyTree(outside: string): fc.Arbitrary<Tree> {
   const { tree } = fc.letrec<{ tree: Tree }>((tie) => ({
     tree: fc.dictionary(
       fc.constantFrom('a', 'b', 'é 😀', '-c'),
@@ -90,8 +93,13 @@ test('a checkout equals the uploaded directory, whatever it held before, and wri
       { maxKeys: 4 },
     ),
   }))
+  return tree
+}
+
+test('a checkout equals the uploaded directory, whatever it held before, and writes nothing outside', async () => {
+  const outside = newDirectory()
   const files = newStore().store.of('shop')
-  const property = fc.property(fc.array(tree, { minLength: 2, maxLength: 4 }), async (versions) => {
+  const property = fc.property(fc.array(anyTree(outside), { minLength: 2, maxLength: 4 }), async (versions) => {
     const checkouts = new Checkouts()
     const checkout = newDirectory()
     for (const directory of versions.map((version) => write(version))) {
@@ -101,6 +109,59 @@ test('a checkout equals the uploaded directory, whatever it held before, and wri
     assert.deepEqual(fs.readdirSync(outside), [])
   })
   await fc.assert(property, { numRuns: 40 })
+})
+
+/** Returns a function that packs a directory as a mount, and returns the archives of its image, the lowest first. */
+function newPacker(files: StackFiles) {
+  const images = new Map<string, readonly Buffer[]>()
+  const toId = (parentId: string, inputs: unknown): string => digestOf(JSON.stringify([parentId, inputs]))
+  const steps: LayerSteps = {
+    find: async (parentId, inputs) => (images.has(toId(parentId, inputs)) ? toId(parentId, inputs) : undefined),
+    async add(parentId, inputs, archive) {
+      images.set(toId(parentId, inputs), [...(images.get(parentId) ?? []), await buffer(archive)])
+      return toId(parentId, inputs)
+    },
+  }
+  return async (directory: string, service = 'web'): Promise<readonly Buffer[]> => {
+    const { tree } = await upload(files, directory)
+    return images.get(await packMountedTree(steps, { files, tree, service, nowMs: Date.now() }))!
+  }
+}
+
+const LARGE_FILE = { 'vendor/large': 'x'.repeat(4 << 20) }
+
+test('the layers of a mounted directory unpack to its files, whichever versions came before', async () => {
+  const files = newStore().store.of('shop')
+  let layered = 0
+  const versions = fc.array(anyTree('/outside'), { minLength: 2, maxLength: 4 })
+  const property = fc.property(versions, async (trees) => {
+    const packMount = newPacker(files)
+    for (const directory of trees.map((tree) => write({ ...LARGE_FILE, ...tree }))) {
+      const layers = await packMount(directory)
+      const unpacked = newDirectory()
+      for (const input of layers) execFileSync('tar', ['-xpf', '-', '-C', unpacked], { input })
+      assert.deepEqual(read(unpacked), read(directory))
+      if (layers[1]!.length > 1_024) layered += 1
+    }
+  })
+  const edit = [{ a: [{ b: 'one', c: { link: 'b' } }] }, { a: [{ b: { run: 'one' }, c: { link: 'é' }, é: [{}] }] }] as const
+  await fc.assert(property, { numRuns: 6, examples: [[[...edit]]] })
+  assert.ok(layered > 0)
+})
+
+test('an edit of a large mount adds a small layer, and no image hides a deleted file or that of another service', async () => {
+  const packMount = newPacker(newStore().store.of('shop'))
+  const [base] = await packMount(write({ ...LARGE_FILE, page: 'first', key: 'secret' }))
+  const edited = await packMount(write({ ...LARGE_FILE, page: 'second', key: 'secret' }))
+  assert.equal(edited[0], base)
+  assert.ok(edited[1]!.length < 4_096)
+
+  const hasSecret = (layers: readonly Buffer[]): boolean => layers.some((layer) => layer.includes('secret'))
+  assert.ok(hasSecret(edited))
+  assert.ok(!hasSecret(await packMount(write({ ...LARGE_FILE, page: 'first', key: 'other' }), 'admin')))
+  assert.ok(!hasSecret(await packMount(write({ ...LARGE_FILE, page: 'second' }))))
+  assert.ok(hasSecret(await packMount(write({ key: 'secret', page: 'x'.repeat(1 << 20) }))))
+  assert.ok(!hasSecret(await packMount(write({ key: 'new', page: 'x'.repeat(1 << 20) }))))
 })
 
 test('only a changed file and the directories above it travel, and another stack must send everything', async () => {

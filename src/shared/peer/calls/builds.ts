@@ -26,6 +26,8 @@ export const BUILD_ORDER = z.object({
   stack: z.string(),
   /** The placeholder of the image. */
   name: z.string(),
+  /** If the image only has files to mount: the service that mounts them. The Dockerfile is then not needed. */
+  mountedBy: z.optional(z.string()),
   context: DIGEST,
   paths: z.optional(TEXTS),
   /** The named contexts. An `image` is a key of `bases`. */
