@@ -23,7 +23,7 @@ const secret: Loader = async () => (await import('./commands/secret.ts')).defaul
 const plugin: Loader = async () => (await import('./commands/plugin.ts')).default
 const volume: Loader = async () => (await import('./commands/volume.ts')).default
 const stack: Loader = async () => (await import('./commands/stack.ts')).default
-const compose: Loader = async () => (await import('./commands/compose.ts')).default
+const compose: Loader = async (words) => (await import('./commands/compose.ts')).default(words)
 const service: Loader = async () => (await import('./commands/service.ts')).default
 const container: Loader = async (words) => (await import('./commands/container.ts')).default(words)
 const inspect: Loader = async () => (await import('./commands/inspect.ts')).default

@@ -7,6 +7,7 @@ import { forEach } from '../each.ts'
 import { inspectObjects } from '../inspect.ts'
 import { labelFields } from '../output/labels.ts'
 import { printListing, type Fields } from '../output/listing.ts'
+import { compareNames } from '../output/name-order.ts'
 import { INSPECT_FORMAT, NO_PROMPT } from '../shared-options.ts'
 import { parseFilters, parsePairs } from '../values.ts'
 import { LIST_OPTIONS } from './node.ts'
@@ -152,7 +153,7 @@ const ls: CommandSpec = {
     const networks = await cli.client().call('GET /networks', {
       query: { filters: parseFilters(options['filter'] as string[] | undefined) },
     })
-    networks.sort((a, b) => a.Name.localeCompare(b.Name, 'en', { numeric: true }))
+    networks.sort((a, b) => compareNames(a.Name, b.Name))
     const cut = (id: string): string => (options['trunc'] === false ? id : id.slice(0, 12))
     const fields: Fields<NetworkObject> = {
       ID: ['NETWORK ID', ({ Id }) => cut(Id)],

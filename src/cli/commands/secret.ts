@@ -9,6 +9,7 @@ import { inspectObjects } from '../inspect.ts'
 import { labelFields } from '../output/labels.ts'
 import { printListing, type Fields } from '../output/listing.ts'
 import { goInstant } from '../output/units.ts'
+import { compareNames } from '../output/name-order.ts'
 import { INSPECT_FORMAT } from '../shared-options.ts'
 import type { NamedObject } from '../swarm-types.ts'
 import { parseFilters, parsePairs } from '../values.ts'
@@ -92,7 +93,7 @@ function lsCommand(kind: Kind): CommandSpec {
         UpdatedAt: ['UPDATED', ({ UpdatedAt }) => ago(UpdatedAt)],
         ...labelFields(({ Spec }) => Spec.Labels),
       }
-      objects.sort((a, b) => a.Spec.Name.localeCompare(b.Spec.Name, 'en', { numeric: true }))
+      objects.sort((a, b) => compareNames(a.Spec.Name, b.Spec.Name))
       return printListing(cli, options, objects, {
         fields,
         columns: `{{.ID}}\t{{.Name}}\t${kind === 'secret' ? '{{.Driver}}\t' : ''}{{.CreatedAt}}\t{{.UpdatedAt}}`,

@@ -8,6 +8,7 @@ import { forEach } from '../each.ts'
 import { inspectObjects } from '../inspect.ts'
 import { printListing, type Fields } from '../output/listing.ts'
 import { renderService } from '../output/service-pretty.ts'
+import { compareNames } from '../output/name-order.ts'
 import { registryAuthOf } from '../registry-auth.ts'
 import { automationLines, formatNextRun, webhookCommand } from '../service/automation.ts'
 import { logsCommand } from '../service/logs.ts'
@@ -245,7 +246,7 @@ const ls: CommandSpec = {
     const services = await cli.client().call('GET /services', {
       query: { filters: parseFilters(options['filter'] as string[] | undefined), status: true },
     })
-    services.sort((a, b) => a.Spec.Name.localeCompare(b.Spec.Name, 'en', { numeric: true }))
+    services.sort((a, b) => compareNames(a.Spec.Name, b.Spec.Name))
     // Without schedules, the table and the JSON are the same as Docker's.
     const hasNextRun = services.some(formatNextRun) || String(options['format']).includes('.NextRun')
     return printListing(cli, options, services, {

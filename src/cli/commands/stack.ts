@@ -18,6 +18,7 @@ import { stackRestart, stackStart, stackStop, stopDependents } from '../stack/st
 import { mergeComposeFiles, parseMergedFiles } from '../../shared/compose/load.ts'
 import { NAMESPACE_LABEL } from '../../shared/compose/names.ts'
 import { printListing, renderListing, type Fields } from '../output/listing.ts'
+import { compareNames } from '../output/name-order.ts'
 import { checkName, COMPOSE_FILE } from '../stack/options.ts'
 import { RELEASE_COMMANDS } from '../stack/release-commands.ts'
 import type { ServiceObject } from '../swarm-types.ts'
@@ -69,7 +70,7 @@ const ls: CommandSpec = {
         Status: ['STATUS', ([name]) => notes.get(name) ?? ''],
       }),
     }
-    const rows = [...counts].sort(([a], [b]) => a.localeCompare(b, 'en', { numeric: true }))
+    const rows = [...counts].sort(([a], [b]) => compareNames(a, b))
     const columns = `{{.Name}}\t{{.Services}}${empty.length > 0 ? '\t{{.Status}}' : ''}`
     return printListing(cli, options, rows, { fields, columns })
   },
@@ -103,7 +104,7 @@ const services: CommandSpec = {
       cli.stderr.write(`Nothing found in stack: ${namespace}\n`)
       return 0
     }
-    found.sort((a, b) => a.Spec.Name.localeCompare(b.Spec.Name, 'en', { numeric: true }))
+    found.sort((a, b) => compareNames(a.Spec.Name, b.Spec.Name))
     const quiet = options['quiet'] === true ? (service: ServiceObject): string => service.ID.slice(0, 12) : undefined
     cli.stdout.write(
       renderListing(found, {

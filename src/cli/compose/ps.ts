@@ -5,6 +5,7 @@ import type { Cli, CommandSpec, OptionValues } from '../command.ts'
 import { renderListing } from '../output/listing.ts'
 import { toLines } from '../output/releases.ts'
 import { toOutputText } from '../output/terminal-text.ts'
+import { compareNames } from '../output/name-order.ts'
 import { LIST_FORMAT } from '../shared-options.ts'
 import { listRuns } from '../stack/run-tasks.ts'
 import { listServiceKeys } from './files.ts'
@@ -67,7 +68,7 @@ async function listRows(
   ])
   const declared = options['orphans'] === false ? listServiceKeys(project.source) : undefined
   const rows = [...replicas, ...runs].filter(({ key }) => declared?.includes(key) ?? true)
-  return rows.sort((a, b) => a.name.localeCompare(b.name, 'en', { numeric: true }))
+  return rows.sort((a, b) => compareNames(a.name, b.name))
 }
 
 async function listReplicaRows(cli: Cli, project: OpenedProject, names: readonly string[]): Promise<readonly PsRow[]> {
@@ -91,7 +92,7 @@ async function inspect(cli: Cli, row: PsRow): Promise<PsRow> {
   if (containerIdOf(row) === '') return row
   const signal = AbortSignal.any([cli.signal, AbortSignal.timeout(INSPECT_TIMEOUT_MS)])
   try {
-    const container = await cli.client().call('GET /containers/{id}/json', { params: { id: row.task.ID }, signal })
+    const container = await cli.client().call('GET /containers/{id}/json', { params: { id: toReference(row) }, signal })
     // A viewer gets only a summary, which says less than the task.
     return Object.hasOwn(container, 'Path') ? { ...row, container } : row
   } catch (error) {
@@ -102,6 +103,11 @@ async function inspect(cli: Cli, row: PsRow): Promise<PsRow> {
     cli.stderr.write(toLines([`WARNING: the state of ${row.name} is unknown: ${reason}`]))
     return { ...row, isUnreachable: true }
   }
+}
+
+/** Prefers the container's name. For the id of a task, the manager would also fetch the task. */
+function toReference({ service, task: { ID, Name, Slot } }: PsRow): string {
+  return service?.Spec.Mode?.Replicated && Slot && !Name ? `${service.Spec.Name}.${Slot}.${ID}` : ID
 }
 
 function formatRows(rows: readonly PsRow[], options: OptionValues, nowMs: number): string {

@@ -46,13 +46,15 @@ export function renderListing<Row>(rows: readonly Row[], options: ListingOptions
   )
 }
 
-/** Returns a row's cells sorted by name, because Go prints maps in this order. */
+/**
+ * Returns a row's cells sorted by name, because Go prints maps in this order. Each is computed when it is read: a table
+ * shows few of them, and some are slow.
+ */
 function toCells<Row>(row: Row, fields: Fields<Row>): Readonly<Record<string, Cell>> {
-  return Object.fromEntries(
-    Object.entries(fields)
-      .sort(([a], [b]) => (a < b ? -1 : 1))
-      .map(([name, [, cell]]) => [name, cell(row)]),
-  )
+  const cells = {}
+  for (const [name, [, cell]] of Object.entries(fields).sort(([a], [b]) => (a < b ? -1 : 1)))
+    Object.defineProperty(cells, name, { enumerable: true, get: () => cell(row) })
+  return cells
 }
 
 /** Replaces `\t` and `\n` by a tab and a line feed, as Docker does. A shell does not replace them. */

@@ -4,6 +4,7 @@ import { formatRestarts, toDetailedState } from '../../shared/api-types/task-pro
 import { listedImage } from '../../shared/syntax/image-reference.ts'
 import type { NodeObject, TaskObject } from '../swarm-types.ts'
 import { renderListing, type Fields } from './listing.ts'
+import { compareNames } from './name-order.ts'
 
 export interface TaskListOptions {
   readonly nowMs: number
@@ -52,14 +53,9 @@ export function renderTasks(tasks: readonly TaskObject[], options: TaskListOptio
 /** Sorts by service and slot (or node), with the newest task first. */
 function sorted(tasks: readonly TaskObject[], options: TaskListOptions): readonly TaskObject[] {
   return [...tasks].sort((a, b) => {
-    const names = compare(slotName(a, options), slotName(b, options))
-    return names !== 0 ? names : compare(b.CreatedAt, a.CreatedAt)
+    const names = compareNames(slotName(a, options), slotName(b, options))
+    return names !== 0 ? names : compareNames(b.CreatedAt, a.CreatedAt)
   })
-}
-
-/** Compares numbers in texts by value, so that `web.2` comes before `web.10`. */
-function compare(a: string, b: string): number {
-  return a.localeCompare(b, 'en', { numeric: true })
 }
 
 function slotName(task: TaskObject, options: TaskListOptions): string {

@@ -8,6 +8,7 @@ import type { Cli } from '../command.ts'
 import type { NodeObject, ServiceObject, TaskObject } from '../swarm-types.ts'
 import { createdAtMs, finalTasks, hasFailed, slotKeyOf } from './outcome.ts'
 import { withCursor } from '../output/terminal-guard.ts'
+import { compareNames } from '../output/name-order.ts'
 import { toPlainText } from '../../shared/base/safe-text.ts'
 
 /** The same interval as Docker's. */
@@ -159,7 +160,7 @@ function toView(service: ServiceObject, tasks: readonly TaskObject[], nodes: rea
     if (known === undefined || createdAtMs(task) > createdAtMs(known)) bySlot.set(keyOf(task), task)
   }
   const total = Mode?.Replicated?.Replicas ?? Mode?.ReplicatedJob?.TotalCompletions ?? bySlot.size
-  const slots = [...bySlot].sort(([a], [b]) => a.localeCompare(b, 'en', { numeric: true }))
+  const slots = [...bySlot].sort(([a], [b]) => compareNames(a, b))
   const failed = final.filter(hasFailed)
   const finished = slots.filter(
     ([, task]) => task.Status.State === (job ? 'complete' : 'running') || (final.includes(task) && !hasFailed(task)),

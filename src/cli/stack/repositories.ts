@@ -52,7 +52,9 @@ export function findTop(path: string): string | undefined {
 export class TrackedFiles {
   /** The tracked files, and the directories around them. */
   readonly #tracked = new Set<string>()
-  readonly #submodules: string[] = []
+  /** As git has listed them. */
+  readonly #files: string[] = []
+  #submodules: readonly string[] | undefined
   /** By the top of a repository. */
   readonly #excludes = new Map<string, string>()
   /** By directory. They are thrown only if somebody asks about a file there. */
@@ -81,7 +83,9 @@ export class TrackedFiles {
   readonly findRepository = (path: string): GitRepository | undefined => {
     const top = findTop(path)
     if (top === undefined) return undefined
-    return { top, excludes: this.#excludes.get(top) ?? '', submodules: this.#submodules }
+    // git lists a directory only for a submodule that is not checked out.
+    const listSubmodules = () => (this.#submodules ??= this.#files.filter(isDirectory))
+    return { top, excludes: this.#excludes.get(top) ?? '', listSubmodules }
   }
 
   async #list(directory: string): Promise<void> {
@@ -93,14 +97,15 @@ export class TrackedFiles {
     }
     for (const name of listing.stdout.split('\0').filter(Boolean)) {
       const file = resolvePath(directory, name)
-      // git lists a directory only for a submodule that is not checked out.
-      const stats = unlessErrno(['ENOENT', 'ENOTDIR', 'EACCES'], () => lstatSync(toLocalPath(file)))
-      if (stats?.isDirectory() === true) this.#submodules.push(file)
+      this.#files.push(file)
       for (let path = file.normalize(); path !== '/' && !this.#tracked.has(path); path = dirname(path))
         this.#tracked.add(path)
     }
   }
 }
+
+const isDirectory = (path: string): boolean =>
+  unlessErrno(['ENOENT', 'ENOTDIR', 'EACCES'], () => lstatSync(toLocalPath(path)))?.isDirectory() === true
 
 /** Returns the patterns that apply without a `.gitignore`. The repository's own configuration could name any file. */
 async function readExcludes(top: string): Promise<string> {

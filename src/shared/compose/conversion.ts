@@ -21,8 +21,8 @@ export interface GitRepository {
   readonly top: string
   /** The patterns that apply besides those of `.gitignore` files, in the same format. */
   readonly excludes: string
-  /** Those that are not checked out. */
-  readonly submodules: readonly string[]
+  /** Returns those that are not checked out. It may have to look at each tracked file. */
+  readonly listSubmodules: () => readonly string[]
 }
 
 export interface Conversion {

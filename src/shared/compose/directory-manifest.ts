@@ -25,7 +25,7 @@ export function describeDirectory(
   const { directory } = conversion.file
   // An unpacked archive of a repository still has its `.gitignore`.
   const fallbackTop = isBelow(source.path, directory.workingDir) ? directory.workingDir : source.path
-  const repository = conversion.findRepository(source.path) ?? { top: fallbackTop, excludes: '', submodules: [] }
+  const repository = conversion.findRepository(source.path) ?? { top: fallbackTop, excludes: '', listSubmodules: () => [] }
   const ignoreFiles: IgnoreFile[] = []
   const rules = new GitIgnore((inRepository) => {
     const patterns = readPatterns(directory, repository, inRepository)
@@ -50,7 +50,7 @@ export function describeDirectory(
     .take(MAX_UNSENT_FILES + 1)
     .toArray()
   const toRelative = (path: string): string => pathBelow(source.path, path)
-  const unreadParts = [...source.without, ...repository.submodules].filter(
+  const unreadParts = [...source.without, ...repository.listSubmodules()].filter(
     (path) => isBelow(path, source.path) || isBelow(`${source.path}/`, path),
   )
   const unsentPaths = [...unsent.map(({ path }) => path), ...unreadParts.map(toRelative)]

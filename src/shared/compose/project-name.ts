@@ -1,11 +1,14 @@
 /** Finds the name of a project as Docker Compose does. Follows compose-spec, 04-version-and-name.md. */
 import { invalidArgument } from '../base/errors.ts'
 import { readDocument } from './document.ts'
-import { basename } from './files.ts'
+import { basename, readText } from './files.ts'
 import { findComposeFiles, locateProject, type SearchOptions } from './find.ts'
 import type { Path } from './interpolate.ts'
 import { withEnvFiles } from './load.ts'
 import { parseText } from './values.ts'
+
+/** Does not match `hostname` or `container_name`. */
+const NAME_KEY = /\bname\b/
 
 /**
  * Returns `COMPOSE_PROJECT_NAME` of the shell or the env files, or else the last `name` of the Compose files, or else
@@ -27,7 +30,9 @@ export function findProjectName(named: readonly string[], options: SearchOptions
 
   // The other keys may need variables that the cluster keeps under this very name.
   const keepsTemplate = ([key]: Path): boolean => key !== 'name'
-  const documents = files.map((file) => readDocument(file, { ...options, environment, keepsTemplate }))
+  // Parsing a large file would take most of the time of a command such as `ps`.
+  const mayHaveName = (file: string): boolean => file === '-' || NAME_KEY.test(readText(options.directory, file))
+  const documents = files.filter(mayHaveName).map((file) => readDocument(file, { ...options, environment, keepsTemplate }))
   const written = documents.map(({ tree }) => parseText(tree['name'])).findLast((each) => each !== undefined)
   const name = normalize(written ?? basename(workingDir))
   if (name !== '') return name

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import specs from '../../../src/cli/commands/compose.ts'
+import loadCompose from '../../../src/cli/commands/compose.ts'
 import { toReplicas } from '../../../src/cli/compose/replicas.ts'
 import { locate, readCommandLine, type Reading } from '../../../src/cli/flags/locate.ts'
 import { formatRepetition } from '../../../src/cli/stack/consent.ts'
@@ -9,6 +9,7 @@ import type { SearchOptions } from '../../../src/shared/compose/find.ts'
 import { loadComposeFiles } from '../../../src/shared/compose/load.ts'
 import { findProjectName } from '../../../src/shared/compose/project-name.ts'
 
+const specs = await loadCompose([])
 const read = (line: string): Reading => readCommandLine('essaim', locate('essaim', specs, line.split(' '))!)
 
 test('-f names a file before the command, and follows the log after it', () => {
@@ -16,6 +17,13 @@ test('-f names a file before the command, and follows the log after it', () => {
     options: { file: ['a.yaml', 'b.yaml'], projectName: 'logs', follow: true },
     args: ['web'],
   })
+})
+
+test('a command line loads only its own command, also if a flag has the name of another', async () => {
+  const listLoaded = async (line: string) => (await loadCompose(line.split(' ')))[0]!.commands.map(({ name }) => name)
+  const all = specs[0]!.commands.map(({ name }) => name)
+  for (const name of all) assert.deepEqual(await listLoaded(`compose -p ps ${name} up`), [name])
+  for (const line of ['compose -p ps', 'compose --help up', 'compose ls ps']) assert.deepEqual(await listLoaded(line), all)
 })
 
 const REFUSALS = {

@@ -12,7 +12,7 @@ import { listNamedSources } from '../../../../src/shared/compose/sources.ts'
 type Files = Readonly<Record<string, string>>
 
 const WEB = 'services: { web: { image: web } }'
-const REPOSITORY = { top: '/repo', excludes: '', submodules: [] }
+const REPOSITORY = { top: '/repo', excludes: '', listSubmodules: () => [] }
 
 function toOptions(files: Files, workingDir = '/repo'): ComposeLoadOptions {
   const all = new Map(Object.entries(files).map(([name, text]) => [`/repo/${name}`, Buffer.from(text)]))
