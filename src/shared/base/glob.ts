@@ -25,6 +25,8 @@ interface GlobToken {
 
 /** The maximum length of a path in Linux. */
 const MAX_PATTERN_LENGTH = 4_096
+/** Limits the time of one search. */
+const MAX_REQUIRED_LENGTH = 16
 
 export class Glob {
   readonly #steps: readonly GlobToken[]
@@ -32,6 +34,8 @@ export class Glob {
   readonly #reached: readonly (readonly number[])[]
   /** The pattern itself, if it has no special characters. */
   readonly #literal: string | undefined
+  /** A text that each match contains. Most paths lack it, and the search for it is much faster than the steps. */
+  readonly #required: string
   /**
    * For each step, the value of `#turn` when it was last reached. `#turn` counts the calls of `#after`, so one call
    * never adds a step twice.
@@ -47,6 +51,7 @@ export class Glob {
     this.#steps = options.backwards === true ? steps.reverse() : steps
     this.#reached = [...this.#steps.keys(), this.#steps.length].map((index) => this.#reachedFrom(index))
     this.#literal = /[*?[\\]/.test(pattern) || options.backwards === true ? undefined : pattern
+    this.#required = options.directories === true && options.backwards !== true ? findRequiredText(pattern) : ''
     this.#seen = new Float64Array(this.#steps.length + 1)
   }
 
@@ -62,6 +67,10 @@ export class Glob {
   ends(text: string, from = 0, work?: Allowance): readonly number[] {
     work?.spend(this.#literal?.length ?? 1)
     if (this.#literal !== undefined) return text.startsWith(this.#literal, from) ? [from + this.#literal.length] : []
+    if (this.#required !== '' && !text.includes(this.#required, from)) {
+      work?.spend(text.length - from)
+      return []
+    }
     const ends: number[] = []
     let current = this.#reached[0] ?? []
     for (let at = from; current.length > 0; at += 1) {
@@ -147,6 +156,11 @@ function parseSteps(pattern: string, { slashes = false, directories = false }: G
     if (set !== undefined) return [one(parseSet(set, negation, directories))]
     return [one((character) => character === (escaped ?? token))]
   })
+}
+
+/** Returns the first plain text of a pattern that starts with `**`, whose steps would have to read the whole path. */
+function findRequiredText(pattern: string): string {
+  return /^\*\*[*?/]*([^*?[\\]*)/.exec(pattern)?.[1]?.slice(0, MAX_REQUIRED_LENGTH) ?? ''
 }
 
 function parseSet(set: string, negation: string, directories: boolean): GlobToken['matches'] {

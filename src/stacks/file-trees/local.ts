@@ -147,7 +147,7 @@ export class LocalTrees implements ObjectSource {
       if (scan.empties?.(path) === true) return this.#addGenerated(Name, Buffer.alloc(0))
       if (stats.isSymbolicLink()) return { Name, Type: 'link', Target: readlinkSync(whole).replaceAll(sep, '/') }
       if (!stats.isFile()) return undefined
-      const { Digest, Size, isPointer } = this.#addContent(whole)
+      const { Digest, Size, isPointer } = this.#addContent(whole, stats.size)
       scan.visit?.(whole, isPointer ? 'lfs-pointer' : 'file')
       return { Name, Type: 'file', Mode, Digest, Size }
     } catch (error) {
@@ -157,19 +157,27 @@ export class LocalTrees implements ObjectSource {
     }
   }
 
-  #addContent(path: string): Content {
-    const sum = createHash('sha256')
+  #addContent(path: string, expectedBytes: number): Content {
     const fd = openSync(path, 'r')
-    let size = 0
     try {
-      for (let length; (length = readSync(fd, this.#buffer)) > 0; size += length)
-        sum.update(this.#buffer.subarray(0, length))
+      const start = this.#buffer.subarray(0, readSync(fd, this.#buffer))
+      // Most files are small. For them, a second read and a `Hash` object would cost as much as all the rest.
+      const isWhole = start.length === expectedBytes && start.length < READ_BYTES
+      const { hex, size } = isWhole ? { hex: hash('sha256', start), size: start.length } : this.#hashRest(fd, start)
+      const Digest = `sha256:${hex}`
+      this.#objects.set(Digest, { path, size })
+      return { Digest, Size: size, isPointer: isLfsPointer(this.#buffer.subarray(0, size)) }
     } finally {
       closeSync(fd)
     }
-    const Digest = `sha256:${sum.digest('hex')}`
-    this.#objects.set(Digest, { path, size })
-    return { Digest, Size: size, isPointer: isLfsPointer(this.#buffer.subarray(0, size)) }
+  }
+
+  #hashRest(fd: number, start: Buffer): { readonly hex: string; readonly size: number } {
+    const sum = createHash('sha256').update(start)
+    let size = start.length
+    for (let length; (length = readSync(fd, this.#buffer)) > 0; size += length)
+      sum.update(this.#buffer.subarray(0, length))
+    return { hex: sum.digest('hex'), size }
   }
 }
 
@@ -190,6 +198,16 @@ async function count(scan: Scan, bytes: number): Promise<void> {
   if (scan.entries % ENTRIES_PER_BATCH === 0) await setImmediate()
 }
 
+function readStart(path: string, size: number): Buffer {
+  const buffer = Buffer.allocUnsafe(size)
+  const fd = openSync(path, 'r')
+  try {
+    return buffer.subarray(0, readSync(fd, buffer))
+  } finally {
+    closeSync(fd)
+  }
+}
+
 /** Yields at most `size` bytes. @throws failed-precondition `file-changed` */
 async function* readUnchanged(path: string, size: number, digest: string): AsyncGenerator<Buffer> {
   if (size === 0) return
@@ -198,8 +216,10 @@ async function* readUnchanged(path: string, size: number, digest: string): Async
   const sum = createHash('sha256')
   let last: Buffer | undefined
   try {
-    const highWaterMark = Math.min(size, READ_BYTES)
-    for await (const chunk of createReadStream(path, { end: size - 1, highWaterMark }) as AsyncIterable<Buffer>) {
+    // For a small file, a stream costs ten times as much as the reading.
+    const chunks =
+      size <= READ_BYTES ? [readStart(path, size)] : createReadStream(path, { end: size - 1, highWaterMark: READ_BYTES })
+    for await (const chunk of chunks as AsyncIterable<Buffer>) {
       if (last !== undefined) yield last
       sum.update((last = chunk))
     }

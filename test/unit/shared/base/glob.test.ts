@@ -31,6 +31,21 @@ test('two stars match any number of directories', () => {
   )
 })
 
+test('the quick rejection of a path changes no result', async () => {
+  const units = ['a', 'b', '/', '*', '**/', '?', '[ab]', '\\a']
+  await fc.assert(
+    fc.property(textOf(...units), textOf('a', 'b', '/'), (rest, path) => {
+      const ends = (pattern: string, text: string) => new Glob(pattern, { directories: true }).ends(text)
+      // Only patterns that start with two stars are rejected quickly.
+      assert.deepEqual(
+        ends(`**${rest}`, path).map((end) => end + 1),
+        ends(`x**${rest}`, `x${path}`),
+      )
+    }),
+    { seed: 1, numRuns: 2_000 },
+  )
+})
+
 test('a pattern with many stars matches in linear time', () => {
   const pattern = `${'*a'.repeat(100)}b`
   const text = 'a'.repeat(4_000)
