@@ -1,6 +1,7 @@
 /** Sends a stream, such as an archive or another node's response, as the body of a response. */
 import type { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
+import { countMoved } from '../../shared/base/streams.ts'
 import type { RouteContext } from '../route.ts'
 
 export interface StreamedResponse {
@@ -23,7 +24,9 @@ export async function sendStream(
   try {
     // `pipeline` does not notice a response that is already closed.
     ctx.signal.throwIfAborted()
-    await pipeline(source, ctx.stream(status, contentType, headers))
+    const sent = pipeline(source, ctx.stream(status, contentType, headers))
+    if (contentType === 'application/x-tar') source.on('data', (chunk: Buffer) => countMoved(chunk.length))
+    await sent
   } catch (error) {
     if (!ctx.signal.aborted) throw error
   } finally {
