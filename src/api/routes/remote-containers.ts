@@ -206,7 +206,7 @@ function toFoundContainer(
   reference: string,
   remote: RemoteContainers,
 ): FoundContainer {
-  const namesService = [Labels['com.docker.swarm.service.name'], Labels['com.docker.swarm.service.id']].includes(
+  const namesService = [Labels[SERVICE_NAME_LABEL], Labels['com.docker.swarm.service.id']].includes(
     reference,
   )
   // A `container_name` may equal the name of its service.
@@ -350,7 +350,23 @@ export function servedToManagers(
 
 const TASK_LABEL = 'com.docker.swarm.task.id'
 
-const ALL_TASKS = { all: true, size: false, filters: new Map([['label', [TASK_LABEL]]]) }
+const SERVICE_NAME_LABEL = 'com.docker.swarm.service.name'
+/** Shorter than a whole id. */
+const TASK_ID_PREFIX = /^[a-z\d]{12,24}$/
+
+/**
+ * Lists the containers of tasks that a reference may mean. Describing all of them would make a command that asks for
+ * each container take quadratic time.
+ */
+async function listCandidates(engine: Pick<ContainerEngine, 'list'>, reference: string): Promise<ContainerSummary[]> {
+  const exact = [TASK_LABEL, 'com.docker.swarm.service.id', SERVICE_NAME_LABEL].map((key) => `${key}=${reference}`)
+  const ofSlot = /^(.+)\.[^.]+$/.exec(reference)?.slice(1) ?? []
+  const labels = TASK_ID_PREFIX.test(reference)
+    ? [TASK_LABEL]
+    : [...exact, ...ofSlot.map((name) => `${SERVICE_NAME_LABEL}=${name}`)]
+  const list = (label: string) => engine.list({ all: true, size: false, filters: new Map([['label', [TASK_LABEL, label]]]) })
+  return (await Promise.all(labels.map(list))).flat()
+}
 
 /**
  * Finds the container of a task on this node by the task's id, its slot (`web.1`) or the name of its service. If there
@@ -360,13 +376,13 @@ async function findOwnTask(
   engine: Pick<ContainerEngine, 'inspectBriefly' | 'list'>,
   reference: string,
 ): Promise<ContainerSummary | undefined> {
-  const containers = (await engine.list(ALL_TASKS)).filter(({ Labels }) => {
+  const containers = (await listCandidates(engine, reference)).filter(({ Labels }) => {
     const name = Labels['com.docker.swarm.task.name'] ?? ''
     const slot = name.slice(0, name.lastIndexOf('.'))
     const isTaskId = reference.length >= SHORT_ID_LENGTH && Labels[TASK_LABEL]?.startsWith(reference) === true
     return (
       isTaskId ||
-      [slot, Labels['com.docker.swarm.service.name'], Labels['com.docker.swarm.service.id']].includes(reference)
+      [slot, Labels[SERVICE_NAME_LABEL], Labels['com.docker.swarm.service.id']].includes(reference)
     )
   })
   const ranked = containers.toSorted(

@@ -35,9 +35,10 @@ export class Listing {
     const limited = options.limit !== undefined && options.limit > 0
     const anyState =
       options.all || limited || ['status', 'exited', 'before', 'since'].some((key) => options.filters.has(key))
-    const found = newestFirst(this.#context.containerIndex.all()).filter(
-      (container) => (anyState || container.running || statusOf(container) === 'restarting') && test(container),
-    )
+    const isWanted = (container: Container): boolean =>
+      (anyState || container.running || statusOf(container) === 'restarting') && test(container)
+    const found = newestFirst(this.#context.containerIndex.all().filter(isWanted))
+    if (found.length === 0) return []
     const shown = limited ? found.slice(0, options.limit) : found
     const summaries = await Promise.all(shown.map((container) => this.#summary(container, options.size)))
     const links = linkNames(this.#context.containerIndex)
