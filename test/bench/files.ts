@@ -13,7 +13,7 @@ import { appendFileSync, existsSync, mkdirSync, rmSync, symlinkSync, writeFileSy
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { DOCKER, eventually, runCommand } from '../kit/cluster.ts'
-import { startPair, type BenchEngine } from './kit/engines.ts'
+import { PLUGINS, startPair, type BenchEngine } from './kit/engines.ts'
 import { alternate, rowsOf, timed, type Measured } from './kit/rounds.ts'
 import { print } from './kit/rows.ts'
 
@@ -29,8 +29,6 @@ const { values: options } = parseArgs({
   },
 })
 
-/** scripts/install-test-packages.sh puts buildx there. */
-const PLUGINS = '/usr/local/lib/essaim-tests/cli-plugins'
 const SMALL_FILE_BYTES = 26_000
 const FILES_A_DIRECTORY = 100
 /** Each engine has a registry on its own host. */

@@ -31,6 +31,9 @@ const START_TIMEOUT_MS = 300_000
 /** `scripts/install-test-packages.sh bench` unpacks dockerd 26.1 and containerd of Debian 13 here. */
 export const DOCKERD_26 = '/usr/local/lib/essaim-tests/dockerd-26/usr'
 
+/** The same script puts buildx and Compose here. */
+export const PLUGINS = '/usr/local/lib/essaim-tests/cli-plugins'
+
 /** Another checkout of Essaim, already built. If it is set, its essaimd is the peer instead of dockerd. */
 const OTHER_BUILD = process.env['ESSAIM_PEER']
 export const PEER_KIND = OTHER_BUILD === undefined ? 'dockerd' : 'other'
@@ -114,10 +117,14 @@ export class BenchEngine {
     return stdout.trim()
   }
 
+  /** The `essaim` command of the engine's checkout. */
+  get client(): string {
+    return join(this.kind === 'other' ? (OTHER_BUILD ?? '') : ROOT, 'bin/essaim')
+  }
+
   async essaim(...args: readonly string[]): Promise<void> {
-    const checkout = this.kind === 'other' ? (OTHER_BUILD ?? '') : ROOT
     const command = ['-H', `unix://${this.socket}`, ...args]
-    const { status, stderr } = await runCommand(join(checkout, 'bin/essaim'), command, { timeoutMs: 600_000 })
+    const { status, stderr } = await runCommand(this.client, command, { timeoutMs: 600_000 })
     if (status !== 0) throw new Error(`essaim ${args.join(' ')} exited with status ${status}: ${stderr}`)
   }
 

@@ -6,6 +6,8 @@ import { median, ratioOf, row, type Row } from './rows.ts'
 export interface Measured {
   readonly seconds: number
   readonly cpuSeconds: number
+  /** The client's part of the CPU time, if that includes the client. */
+  readonly clientSeconds?: number
 }
 
 /** The measurements of each engine, one per round. `peer` is empty if essaimd runs alone. */
@@ -56,11 +58,14 @@ export async function alternate(
   return { ours, peer }
 }
 
+const SUFFIXES = { seconds: '', cpuSeconds: ': CPU', clientSeconds: ': CPU of the client' }
+
 export function rowsOf(name: string, { ours, peer }: Rounds): readonly Row[] {
-  return (['seconds', 'cpuSeconds'] as const).map((key) => {
-    const own = ours.map((each) => each[key])
-    const other = peer.map((each) => each[key])
-    const label = key === 'seconds' ? name : `${name}: CPU`
+  return (['seconds', 'cpuSeconds', 'clientSeconds'] as const).flatMap((key) => {
+    const own = ours.flatMap((each) => each[key] ?? [])
+    const other = peer.flatMap((each) => each[key] ?? [])
+    if (own.length === 0) return []
+    const label = name + SUFFIXES[key]
     return other.length === 0
       ? row(label, median(own), 's')
       : row(label, median(own), 's', median(other), ratioOf(other, own))
