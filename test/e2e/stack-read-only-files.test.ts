@@ -79,7 +79,9 @@ test('the releases of a large directory share its unchanged files, and a rollbac
   const deploy = (change: string) => inProject(`${change}; git add -A; essaim stack deploy layers`)
   const readPages = () => inProject(`essaim exec layers_web sh -c 'cat /www/*.html; wc -c </www/large'`)
   const compose = toCompose({ volumes: ['./www:/www:ro'] })
-  await deploy(`echo '${compose}' >compose.yaml; git init -q; head -c 5000000 /dev/urandom >www/large; printf a >www/a.html`)
+  await deploy(
+    `echo '${compose}' >compose.yaml; git init -q; head -c 5000000 /dev/urandom >www/large; printf a >www/a.html`,
+  )
   await deploy('printf A >www/a.html; printf B >www/b.html')
   assert.equal(await readPages(), 'AB5000000')
   const listBases = `essaim image ls -q 'build.invalid/layers/*' | xargs essaim image inspect -f '{{index .RootFS.Layers 0}}'`

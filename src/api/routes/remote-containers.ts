@@ -206,9 +206,7 @@ function toFoundContainer(
   reference: string,
   remote: RemoteContainers,
 ): FoundContainer {
-  const namesService = [Labels[SERVICE_NAME_LABEL], Labels['com.docker.swarm.service.id']].includes(
-    reference,
-  )
+  const namesService = [Labels[SERVICE_NAME_LABEL], Labels['com.docker.swarm.service.id']].includes(reference)
   // A `container_name` may equal the name of its service.
   const namesContainer = remote.listOwnNamed(reference).includes(Labels['com.docker.swarm.task.name'] ?? '')
   return { container: Id, isOfService: namesService && !namesContainer, engine: undefined }
@@ -364,7 +362,8 @@ async function listCandidates(engine: Pick<ContainerEngine, 'list'>, reference: 
   const labels = TASK_ID_PREFIX.test(reference)
     ? [TASK_LABEL]
     : [...exact, ...ofSlot.map((name) => `${SERVICE_NAME_LABEL}=${name}`)]
-  const list = (label: string) => engine.list({ all: true, size: false, filters: new Map([['label', [TASK_LABEL, label]]]) })
+  const list = (label: string) =>
+    engine.list({ all: true, size: false, filters: new Map([['label', [TASK_LABEL, label]]]) })
   return (await Promise.all(labels.map(list))).flat()
 }
 
@@ -380,10 +379,7 @@ async function findOwnTask(
     const name = Labels['com.docker.swarm.task.name'] ?? ''
     const slot = name.slice(0, name.lastIndexOf('.'))
     const isTaskId = reference.length >= SHORT_ID_LENGTH && Labels[TASK_LABEL]?.startsWith(reference) === true
-    return (
-      isTaskId ||
-      [slot, Labels[SERVICE_NAME_LABEL], Labels['com.docker.swarm.service.id']].includes(reference)
-    )
+    return isTaskId || [slot, Labels[SERVICE_NAME_LABEL], Labels['com.docker.swarm.service.id']].includes(reference)
   })
   const ranked = containers.toSorted(
     (left, right) =>

@@ -25,7 +25,11 @@ export function describeDirectory(
   const { directory } = conversion.file
   // An unpacked archive of a repository still has its `.gitignore`.
   const fallbackTop = isBelow(source.path, directory.workingDir) ? directory.workingDir : source.path
-  const repository = conversion.findRepository(source.path) ?? { top: fallbackTop, excludes: '', listSubmodules: () => [] }
+  const repository = conversion.findRepository(source.path) ?? {
+    top: fallbackTop,
+    excludes: '',
+    listSubmodules: () => [],
+  }
   const ignoreFiles: IgnoreFile[] = []
   const rules = new GitIgnore((inRepository) => {
     const patterns = readPatterns(directory, repository, inRepository)

@@ -32,7 +32,9 @@ export function findProjectName(named: readonly string[], options: SearchOptions
   const keepsTemplate = ([key]: Path): boolean => key !== 'name'
   // Parsing a large file would take most of the time of a command such as `ps`.
   const mayHaveName = (file: string): boolean => file === '-' || NAME_KEY.test(readText(options.directory, file))
-  const documents = files.filter(mayHaveName).map((file) => readDocument(file, { ...options, environment, keepsTemplate }))
+  const documents = files
+    .filter(mayHaveName)
+    .map((file) => readDocument(file, { ...options, environment, keepsTemplate }))
   const written = documents.map(({ tree }) => parseText(tree['name'])).findLast((each) => each !== undefined)
   const name = normalize(written ?? basename(workingDir))
   if (name !== '') return name

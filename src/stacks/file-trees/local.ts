@@ -218,7 +218,9 @@ async function* readUnchanged(path: string, size: number, digest: string): Async
   try {
     // For a small file, a stream costs ten times as much as the reading.
     const chunks =
-      size <= READ_BYTES ? [readStart(path, size)] : createReadStream(path, { end: size - 1, highWaterMark: READ_BYTES })
+      size <= READ_BYTES
+        ? [readStart(path, size)]
+        : createReadStream(path, { end: size - 1, highWaterMark: READ_BYTES })
     for await (const chunk of chunks as AsyncIterable<Buffer>) {
       if (last !== undefined) yield last
       sum.update((last = chunk))

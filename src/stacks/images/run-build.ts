@@ -60,10 +60,16 @@ export async function runBuild(parts: ImageParts, run: OrderedBuild): Promise<Bu
   const { order } = run
   using limits = watchLimits(parts.clock, parts.dataRoot, order.limits)
   const limited = { ...run, signal: AbortSignal.any([run.signal, limits.signal]) }
-  return await (order.mountedBy === undefined ? runDockerfile(parts, limited) : packFiles(parts, limited, order.mountedBy))
+  return await (order.mountedBy === undefined
+    ? runDockerfile(parts, limited)
+    : packFiles(parts, limited, order.mountedBy))
 }
 
-async function packFiles({ builder, images, store, clock }: ImageParts, { order, signal }: OrderedBuild, service: string) {
+async function packFiles(
+  { builder, images, store, clock }: ImageParts,
+  { order, signal }: OrderedBuild,
+  service: string,
+) {
   const mounted = { files: store.of(order.uploadScope), tree: order.context, service, nowMs: clock.wallMs() }
   const confinement = { scope: toScope(order.stack, order), isPreview: order.isPreview }
   const make = async (steps: LayerSteps): Promise<BuiltImage> => ({

@@ -68,7 +68,8 @@ export class BenchProject {
     for (const path of paths) this.write(path, randomBytes(randomInt(2_000)).toString('hex'))
     this.write('Dockerfile', `FROM ${IMAGE}\nCOPY . /app\n`)
     this.write('.dockerignore', DOCKERIGNORE.join('\n'))
-    const script = 'git init -q && git add . && git -c gc.auto=0 -c user.name=bench -c user.email=bench@localhost commit -qm sources'
+    const script =
+      'git init -q && git add . && git -c gc.auto=0 -c user.name=bench -c user.email=bench@localhost commit -qm sources'
     execFileSync('sh', ['-c', script], { cwd: this.directory })
     return paths
   }

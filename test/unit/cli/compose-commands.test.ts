@@ -23,7 +23,8 @@ test('a command line loads only its own command, also if a flag has the name of 
   const listLoaded = async (line: string) => (await loadCompose(line.split(' ')))[0]!.commands.map(({ name }) => name)
   const all = specs[0]!.commands.map(({ name }) => name)
   for (const name of all) assert.deepEqual(await listLoaded(`compose -p ps ${name} up`), [name])
-  for (const line of ['compose -p ps', 'compose --help up', 'compose ls ps']) assert.deepEqual(await listLoaded(line), all)
+  for (const line of ['compose -p ps', 'compose --help up', 'compose ls ps'])
+    assert.deepEqual(await listLoaded(line), all)
 })
 
 const REFUSALS = {

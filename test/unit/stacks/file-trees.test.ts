@@ -144,7 +144,10 @@ test('the layers of a mounted directory unpack to its files, whichever versions 
       if (layers[1]!.length > 1_024) layered += 1
     }
   })
-  const edit = [{ a: [{ b: 'one', c: { link: 'b' } }] }, { a: [{ b: { run: 'one' }, c: { link: 'é' }, é: [{}] }] }] as const
+  const edit = [
+    { a: [{ b: 'one', c: { link: 'b' } }] },
+    { a: [{ b: { run: 'one' }, c: { link: 'é' }, é: [{}] }] },
+  ] as const
   await fc.assert(property, { numRuns: 6, examples: [[[...edit]]] })
   assert.ok(layered > 0)
 })

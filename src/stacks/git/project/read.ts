@@ -69,7 +69,11 @@ async function convert(root: string, order: ProjectOrder): Promise<ReadProject> 
   const { request, uploads, checks, warnings } = toRelease(file, {
     stack,
     running: toRunningStack(order.specs),
-    findRepository: () => ({ top: TOP, excludes: '', listSubmodules: () => order.submodules.map((path) => `${TOP}/${path}`) }),
+    findRepository: () => ({
+      top: TOP,
+      excludes: '',
+      listSubmodules: () => order.submodules.map((path) => `${TOP}/${path}`),
+    }),
     isPreview: preview !== undefined,
     variablesOf: toVariablesOf(order),
   })
