@@ -7,9 +7,9 @@
  * `--only` matches the names of the cases, such as `^ps,` or `files$`. At scale 1, a project has 10 services, or 5,000
  * source files, or a file of 100 MB to copy.
  *
- * Peer: Compose 2.26 with dockerd 26.1, in the same run. The CPU time includes the client and all that runs on the node,
- * also its idle work, which adds up if a busy machine makes a command slow. The peer gets changed files by `COPY .` in
- * all cases, because its bind mount reaches no other machine and keeps no version.
+ * Peer: Compose 2.26 with dockerd 26.1, in the same run. It gets changed files by `COPY .` in all cases, because its
+ * bind mount reaches no other machine and keeps no version. The CPU time includes the client and all that runs on the
+ * node. So it also has the node's idle work, which adds up if a busy machine makes a command slow.
  */
 import { execFileSync } from 'node:child_process'
 import { randomBytes, randomInt, randomUUID } from 'node:crypto'

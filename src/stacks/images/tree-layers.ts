@@ -51,8 +51,8 @@ function readMembers(files: StackFiles, directory: string): ReadonlyMap<string, 
 export const isRemoval = ({ member, old }: TreeChange): boolean => old !== undefined && member?.Type !== old.Type
 
 /**
- * Returns the archive of a layer with these changes, which must have no removals. All entries belong to root. The stream
- * fails with data-loss `object-damaged`.
+ * Returns the archive of a layer with these changes, which must have no removals. All entries belong to root. The
+ * stream fails with data-loss `object-damaged`.
  */
 export function packChanges(files: StackFiles, changes: AsyncIterable<TreeChange>, modifiedMs: number): Readable {
   return Readable.from(joinChunks(packMembers(files, changes, Math.floor(modifiedMs / 1_000))), { objectMode: false })
