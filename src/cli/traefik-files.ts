@@ -5,7 +5,7 @@
 import { parse as parseToml } from 'smol-toml'
 import { parse as parseYaml } from 'yaml'
 import { invalidArgument, messageOf } from '../shared/base/errors.ts'
-import { splitCommand } from '../shared/compose/commands.ts'
+import { toWords } from '../shared/compose/commands.ts'
 import { readText } from '../shared/compose/files.ts'
 import type { Environment } from '../shared/compose/interpolate.ts'
 import { loadComposeFiles, withMemory, type ComposeLoadOptions } from '../shared/compose/load.ts'
@@ -57,7 +57,7 @@ function readStackFiles(files: readonly string[], options: ComposeLoadOptions): 
   const { image, command, environment: variables, labels, deploy } = service
   return readTraefikService({
     image: image ?? '',
-    command: typeof command === 'string' ? splitCommand(command).words : (command ?? []),
+    command: toWords(command, 'the command of Traefik') ?? [],
     environment: parseLabels(variables),
     labels: { ...labels, ...deploy?.labels },
   })

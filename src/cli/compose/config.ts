@@ -1,6 +1,7 @@
 /** `essaim compose config`. It needs no cluster, and never shows a stack's stored variables. */
 import { Readable } from 'node:stream'
 import { invalidArgument } from '../../shared/base/errors.ts'
+import { checkProject } from '../../shared/compose/check.ts'
 import { describeLeftOutFiles } from '../../shared/compose/file-choice.ts'
 import { escapeDollars, interpolateTree } from '../../shared/compose/interpolate.ts'
 import { withJobsApart } from '../../shared/compose/job-section.ts'
@@ -8,7 +9,7 @@ import { mergeComposeFiles, parseMergedFiles, type ComposeFile } from '../../sha
 import { formatYaml, longForm } from '../../shared/compose/long-form.ts'
 import { networksOf } from '../../shared/compose/names.ts'
 import { selectEnabled } from '../../shared/compose/profiles.ts'
-import { listWithDependencies, requireService } from '../../shared/compose/selection.ts'
+import { enableServices, listWithDependencies, requireService } from '../../shared/compose/selection.ts'
 import { tree, type Tree } from '../../shared/compose/values.ts'
 import type { Cli, CommandSpec, OptionValues } from '../command.ts'
 import { writeOutput } from '../output-file.ts'
@@ -29,7 +30,7 @@ export const config: CommandSpec = {
     { flags: '--no-interpolate', help: 'Print the whole project with its variables as they are written' },
     { flags: '-o, --output <file>', help: 'Write to a file instead of standard output' },
     { flags: '--profiles', help: 'Print the names of the profiles' },
-    { flags: '-q, --quiet', help: 'Only check the files' },
+    { flags: '-q, --quiet', help: 'Only check the files, as far as that needs no cluster' },
     { flags: '--services', help: 'Print the names of the services' },
     { flags: '--volumes', help: 'Print the names of the volumes' },
   ],
@@ -66,6 +67,7 @@ async function render(cli: Cli, names: readonly string[], options: OptionValues)
   if (skipInterpolation) return format(withJobsApart(merged.tree))
 
   const whole = parseMergedFiles(merged)
+  if (options['quiet'] === true) checkProject(enableServices(whole, names), stack)
   const file = options['profiles'] === true ? whole : withSelectedServices(whole, names)
   if (list !== undefined) return toLines([...new Set(list(file, stack))].sort())
   return format(tree(interpolateTree(longForm(file), escapeDollars)))

@@ -14,9 +14,8 @@ import { repositoryOf } from '../syntax/image-reference.ts'
 import { listBuildSecretFiles, readBuildSection, type BuildSection } from './build-options.ts'
 import type { Conversion } from './conversion.ts'
 import { errorAt } from './errors.ts'
-import { basename, isRemote, readText } from './files.ts'
+import { basename, isRemote, readText, resolveFilePath } from './files.ts'
 import type { ComposeFile } from './load.ts'
-import { hostPath } from './mounts.ts'
 import { listSecretFiles } from './private-files.ts'
 import type { ComposeService } from './schema.ts'
 import { ANY_VALUE, refuseStoredValue } from './stored-values.ts'
@@ -99,7 +98,7 @@ class BuildGraph {
     if (waiting.includes(name))
       throw refusal(`services.${name}.build`, `the builds need each other: ${chain.join(' -> ')}`)
     const service = this.#services.get(name) ?? {}
-    const path = hostPath(contextOf(service), this.#conversion.file.directory)
+    const path = resolveFilePath(this.#conversion.file.directory, contextOf(service))
     const owner = waiting.length === 0 ? this.#service : name
     const earlierDockerfile = this.#conversion.findEarlierDockerfile(`${this.#conversion.stack}_${owner}`) ?? ''
     const { options, ignoreFile } = readBuildSection(this.#conversion, name, service, { path, earlierDockerfile })
@@ -179,7 +178,7 @@ class BuildGraph {
 
   #isDirectory(context: string): boolean {
     const { directory } = this.#conversion.file
-    return !isRemote(context) && directory.inspect?.(hostPath(context, directory))?.kind === 'directory'
+    return !isRemote(context) && directory.inspect?.(resolveFilePath(directory, context))?.kind === 'directory'
   }
 
   #addBase(service: string, waiting: readonly string[]): AdditionalContext {
@@ -210,7 +209,7 @@ class BuildGraph {
         `write a directory of the project, ${SERVICE_PREFIX}NAME or ${IMAGE_PREFIX}NAME; ADD can fetch a repository`,
       )
     if (!keepsMissingFiles && !this.#isDirectory(value)) throw refusal(place, `the directory ${value} does not exist`)
-    return { directory: hostPath(value, file.directory) }
+    return { directory: resolveFilePath(file.directory, value) }
   }
 
   #addUpload(path: string, ignoreFile: string, use: Pick<Upload, 'paths' | 'isCopiedWhole'>): UploadedContext {

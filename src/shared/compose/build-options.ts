@@ -2,10 +2,9 @@
 import type { BuildOptions } from '../api-types/releases.ts'
 import { resolvePath } from '../base/clean-path.ts'
 import type { Conversion } from './conversion.ts'
-import { readText } from './files.ts'
+import { readText, resolveFilePath } from './files.ts'
 import { valueOf, type Environment } from './interpolate.ts'
 import type { ComposeFile } from './load.ts'
-import { hostPath } from './mounts.ts'
 import type { ComposeBuild, ComposeService, PayloadReference } from './schema.ts'
 import { readPayload } from './stack.ts'
 import { checkBuild } from './unsupported.ts'
@@ -77,7 +76,7 @@ export const listBuildSecrets = ({ project }: ComposeFile): readonly PayloadRefe
 
 export function listBuildSecretFiles(file: ComposeFile): readonly string[] {
   const paths = listBuildSecrets(file).flatMap(({ source }) => file.project.secrets.get(source)?.file ?? [])
-  return paths.map((path) => hostPath(path, file.directory))
+  return paths.map((path) => resolveFilePath(file.directory, path))
 }
 
 /** Returns the content of each secret in base64, by its id in the Dockerfile. */

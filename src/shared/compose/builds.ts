@@ -4,8 +4,7 @@ import type { ReleaseBuild, ReleaseService } from '../api-types/releases.ts'
 import { describeEffect } from '../risks/index.ts'
 import { checkStoredBuilder, contextOf, listBuilders, toBuild, type Upload } from './build-contexts.ts'
 import type { Conversion } from './conversion.ts'
-import { isRemote } from './files.ts'
-import { hostPath } from './mounts.ts'
+import { isRemote, resolveFilePath } from './files.ts'
 import { IMAGE_LABEL } from './names.ts'
 import { locate } from './places.ts'
 import type { ComposeService } from './schema.ts'
@@ -34,7 +33,7 @@ export function findImage(conversion: Conversion, name: string, service: Compose
   const builtName = toImageName(`${stack}_${name}`)
   const current = running.get(name)
   const isPulled = image !== undefined && current !== undefined && current.labels[IMAGE_LABEL] !== builtName
-  const path = hostPath(context, file.directory)
+  const path = resolveFilePath(file.directory, context)
   const isKept = conversion.keepsMissingFiles && current?.labels[IMAGE_LABEL] === builtName
   if (!isRemote(context) && (isKept || file.directory.inspect?.(path)?.kind === 'directory'))
     return { image: builtName, ...toBuild(conversion, name, builder) }

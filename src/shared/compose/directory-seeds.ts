@@ -12,8 +12,7 @@ import { chooseFiles, holdsDatabase, walkFiles, type SeedPaths, type DirectorySo
 import type { DirectoryFile, SeedChoice } from './directory-files.ts'
 import { describeDirectory } from './directory-manifest.ts'
 import type { DirectoryVolume, DirectoryVolumes } from './directory-volumes.ts'
-import { isRemote } from './files.ts'
-import { hostPath } from './mounts.ts'
+import { isRemote, resolveFilePath } from './files.ts'
 import { listSecretFiles, listUntrackedEnvFiles } from './private-files.ts'
 import { isEmpty, isInHome, overlap, useVolume, type ProjectMount } from './project-mounts.ts'
 import type { RunningService } from './running.ts'
@@ -229,7 +228,7 @@ function hidesBuild(conversion: Conversion, { service, path, target, isReadOnly 
   const written = conversion.services.get(service) ?? {}
   const context = contextOf(written)
   if (!written.build || isReadOnly || isRemote(context)) return false
-  if (!overlap(path, hostPath(context, conversion.file.directory))) return false
+  if (!overlap(path, resolveFilePath(conversion.file.directory, context))) return false
   const { build } = findImage(conversion, service, written)
   const builds = build ? [build, ...(build.Bases ?? [])] : []
   return builds.flatMap(listDestinations).some((destination) => overlap(destination, target))

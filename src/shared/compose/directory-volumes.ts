@@ -38,22 +38,19 @@ export function findRunningBind({ running }: Conversion, { path, current }: Proj
 
 export class DirectoryVolumes {
   readonly #conversion: Conversion
-  readonly #all: readonly ProjectMount[]
+  readonly #directories: readonly ProjectMount[]
   /** The mounts of directories that may become volumes. */
   readonly #mounts: readonly ProjectMount[]
   readonly #volumes: ReadonlyMap<ProjectMount, DirectoryVolume | undefined>
 
   constructor(conversion: Conversion, all: readonly ProjectMount[]) {
     this.#conversion = conversion
-    this.#all = all
+    this.#directories = all.filter(mayBeDirectory)
     // What runs as shipped files stays so, unless the service is to write there.
     const isShipped = ({ current, isReadOnly }: ProjectMount): boolean =>
       current?.Type === 'image' && (isReadOnly || Boolean(current.ImageOptions?.Subpath))
-    this.#mounts = all.filter(
-      (mount) =>
-        mayBeDirectory(mount) &&
-        !(isShipped(mount) && this.mayShip(mount)) &&
-        findRunningBind(conversion, mount) === undefined,
+    this.#mounts = this.#directories.filter(
+      (mount) => !(isShipped(mount) && this.mayShip(mount)) && findRunningBind(conversion, mount) === undefined,
     )
     this.#volumes = new Map(all.map((mount) => [mount, this.#choose(mount)]))
   }
@@ -66,7 +63,7 @@ export class DirectoryVolumes {
   mayShip(mount: ProjectMount): boolean {
     const isDelegated = this.#conversion.file.storedValues !== undefined
     if (!isDelegated || mount.found?.kind !== 'directory') return true
-    return !hasWriter(mount, this.#all.filter(mayBeDirectory))
+    return !hasWriter(mount, this.#directories)
   }
 
   /** Returns undefined if the mount is no volume. */
@@ -111,7 +108,7 @@ export class DirectoryVolumes {
     const running = enclosing.find(({ volume }) => current?.Source === volume)
     if (!this.#mounts.includes(mount)) return isEmpty(found) || !mount.isReadOnly ? running : undefined
     // A writer that stays a bind mount has the files that this mount lacks. `findProblem` then names their place.
-    const others = isEmpty(found) ? this.#all.filter(mayBeDirectory) : this.#mounts
+    const others = isEmpty(found) ? this.#directories : this.#mounts
     const isShared = hasWriter(mount, others) || !this.mayShip(mount)
     if (!isShared && !isInHome(mount))
       // Files that are only read must not give way to a volume which somebody else has mounted under their name.

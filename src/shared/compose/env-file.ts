@@ -3,12 +3,14 @@ import type { VariableLine } from '../api-types/stack-variables.ts'
 import { invalidArgument } from '../base/errors.ts'
 import { hasInvalidBytes, invalidEncoding } from '../syntax/text.ts'
 import { escapeDollars, interpolate, listNames, valueOf, type Environment } from './interpolate.ts'
+import { createSizeLimit } from './limits.ts'
 
 const BLANK = /\s*(?:#.*\s*)*/y
 const NAME = /(?:export[ \t]+)?([\w.[\]-]+)[ \t]*(?:([=:])[ \t]*|(?=#|\r?$))/my
-/** Quoted values may span several lines. Without quotes, a comment needs a space before it. */
-const VALUE =
-  /(?:'((?:\\'|[^'])*)'|"((?:\\[^]|[^"\\])*)")(?=[ \t]*(?:#|\r?$))|(?!['"])(.*?)(?=[ \t]*\r?$|[ \t]*(?<=[ \t])#)/my
+/** Quoted values may span several lines. */
+const QUOTED = /(?:'((?:\\'|[^'])*)'|"([^"\\]*(?:\\[^][^"\\]*)*)")(?=[ \t]*(?:#|\r?$))/my
+/** Without quotes, a comment needs a space before it. */
+const PLAIN = /(?!['"]).*?(?=$|(?<=[ \t])#)/my
 const ESCAPES: Readonly<Record<string, string>> = { n: '\n', r: '\r', t: '\t', '\\': '\\', '"': '"', $: '$$' }
 
 export type Lookup = (name: string) => string | undefined
@@ -57,7 +59,7 @@ export function parseEnvLines(text: string, path: string): readonly EnvLine[] {
     entryStart = at
     const place = `${path}:${line}`
     const [, name, separator] = take(NAME) ?? []
-    const written = separator === undefined ? undefined : take(VALUE)
+    const written = separator === undefined ? undefined : (take(QUOTED) ?? take(PLAIN))
     const isMalformed = name === undefined || written === null
     const entry = text.slice(entryStart, isMalformed ? undefined : at)
     if (hasInvalidBytes(isMalformed ? entry.replace(/\n[^]*/, '') : entry)) throw invalidEncoding(place)
@@ -68,9 +70,9 @@ export function parseEnvLines(text: string, path: string): readonly EnvLine[] {
   return lines
 }
 
-function toTemplate([, literal, quoted, plain = '']: RegExpExecArray): string {
+function toTemplate([plain, literal, quoted]: RegExpExecArray): string {
   if (literal !== undefined) return escapeDollars(literal.replaceAll("\\'", "'"))
-  return quoted?.replaceAll(/\\(.)/g, (whole, letter: string) => ESCAPES[letter] ?? whole) ?? plain
+  return quoted?.replaceAll(/\\(.)/g, (whole, letter: string) => ESCAPES[letter] ?? whole) ?? plain.trimEnd()
 }
 
 /** Returns the variables that a line refers to. */
@@ -80,8 +82,10 @@ export const listReferences = ({ Name, Template }: VariableLine): readonly strin
 /** @throws invalid-argument `compose-file` */
 export function expandLines(lines: readonly EnvLine[], outer: Lookup, expansion: Expansion): Map<string, string> {
   const variables = new Map<string, string>()
+  const size = createSizeLimit()
+  const limited = { spend: (length: number) => size.spend(length), ...expansion }
   for (const line of lines) {
-    const value = expandLine(line, (name) => outer(name) ?? variables.get(name), expansion)
+    const value = expandLine(line, (name) => outer(name) ?? variables.get(name), limited)
     if (value !== undefined) variables.set(line.Name, value)
   }
   return variables

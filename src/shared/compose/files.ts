@@ -26,12 +26,22 @@ export type DirectoryEntry =
   /** A socket, a pipe, a device, or something that the user may not read. */
   | { readonly kind: 'other'; readonly isDirectory?: boolean }
 
+/** Returns the absolute path for a path of a Compose file, which may be relative or start with `~`. */
+export function resolveFilePath(
+  { workingDir, home }: Pick<ComposeDirectory, 'workingDir' | 'home'>,
+  path: string,
+): string {
+  return resolvePath(workingDir, startsInHome(path) ? `${home}/${path.slice(1)}` : path)
+}
+
+export const startsInHome = (path: string): boolean => path.startsWith('~')
+
 /**
  * @param place the key that names the file, for the error
  * @throws invalid-argument `compose-file` if the file does not exist
  */
 export function readBytes(directory: ComposeDirectory, path: string, place?: string): Uint8Array {
-  const content = directory.read(resolvePath(directory.workingDir, path))
+  const content = directory.read(resolveFilePath(directory, path))
   if (content !== undefined) return content
   const problem = `open ${path}: no such file or directory`
   throw place === undefined ? invalidArgument('compose-file', problem) : errorAt(place, `${place}: ${problem}`)

@@ -1,26 +1,30 @@
 /**
- * Loads compose files and merges them in the given order. Each file is read and checked by `document.ts`, and combined
- * with the files that it includes and the services that it extends.
+ * Loads compose files and merges them in the given order. Each file is read by `document.ts`, and combined with the
+ * files that it includes and the services that it extends.
  *
  * Follows compose-spec: 13-merge.md, 14-include.md, 05-services.md (extends).
  */
 import type { KeptEnvFiles } from '../api-types/stack-variables.ts'
+import type { Allowance } from '../base/allowance.ts'
 import { resolvePath } from '../base/clean-path.ts'
-import { EssaimError, invalidArgument } from '../base/errors.ts'
-import { readDocument, type ComposeDocument } from './document.ts'
+import { invalidArgument } from '../base/errors.ts'
+import { readDocuments, type ComposeDocument } from './document.ts'
 import { withoutDottedNames } from './dotted-names.ts'
 import { expandLines, parseEnvLines, type EnvLine } from './env-file.ts'
-import { dirname, isAbsolute, isRemote, readText, relative, type ComposeDirectory } from './files.ts'
+import { dirname, readText, relative, resolveFilePath, type ComposeDirectory } from './files.ts'
 import { findComposeFiles, locateProject, type SearchOptions } from './find.ts'
 import { valueOf, type Environment, type Path } from './interpolate.ts'
-import { hasTriggers, toServicePath, withJobsApart, withJobsAsServices } from './job-section.ts'
-import { mergeTrees, withoutDuplicates, withoutPath, type Tree, buildOf, parsePairs } from './merge.ts'
+import { hasTriggers, withJobsApart, withJobsAsServices } from './job-section.ts'
+import { createDocumentLimit, createSizeLimit, MAX_DEPTH, MAX_SERVICES } from './limits.ts'
+import { getOrCreate } from './maps.ts'
+import { listed, mergeTrees, withoutDuplicates, withoutPaths, type Tree } from './merge.ts'
+import { serviceFrom, treeFrom } from './moved-paths.ts'
 import { withoutDots } from './names.ts'
-import { locate, type Origin } from './places.ts'
-import { parseProject, parseTemplates, type ComposeProject, type TemplatedProject } from './schema.ts'
+import { listDocuments, withLines, type Origin } from './places.ts'
+import { checkShape, parseProject, parseTemplates, type ComposeProject, type TemplatedProject } from './schema.ts'
 import { isRecord } from './shapes.ts'
 import { checkStoredProfiles, checkStoredValues, unlessRequired, type Delegation } from './stored-values.ts'
-import { parseList, parseText, tree } from './values.ts'
+import { isSame, parseList, parseText, tree } from './values.ts'
 import { toGeneralVariables } from './variables/expand.ts'
 import { checkKeptLines, findKeptLines, listDefaultFiles } from './variables/kept-files.ts'
 
@@ -68,11 +72,6 @@ export interface ComposeLoadOptions extends SearchOptions {
   readonly delegation?: Delegation | undefined
 }
 
-/** Maximum depth of files that include or extend each other. A greater depth is reported as a cycle. */
-const MAX_DEPTH = 30
-/** Files that include each other twice would otherwise be read 2^30 times. More is an error. */
-const MAX_READS = 1_000
-
 /**
  * @param named the files to merge. If empty, the project's file is searched as Docker Compose does it
  * @throws invalid-argument `compose-file`
@@ -83,12 +82,7 @@ export function loadComposeFiles(named: readonly string[], options: ComposeLoadO
 
 /** @throws invalid-argument `compose-file` with the file and line of a malformed value */
 export function parseMergedFiles(merged: MergedFiles): ComposeFile {
-  try {
-    return { ...merged, project: parseProject(merged.tree) }
-  } catch (error) {
-    if (!(error instanceof EssaimError) || typeof error.facts['place'] !== 'string') throw error
-    throw invalidArgument('compose-file', `${locate(merged, error.facts['place'])}: ${error.message}`, { cause: error })
-  }
+  return { ...merged, project: withLines(merged, () => parseProject(merged.tree)) }
 }
 
 /**
@@ -107,13 +101,13 @@ export function mergeComposeFiles(named: readonly string[], options: ComposeLoad
   const findKept = (path: string) => findKeptLines(keptEnvFiles?.Defaults, workingDir, path)
   const reading = { directory, defaults, findKept }
   const environment = withEnvFiles({ ...reading, environment: outer }, workingDir, options.envFiles && envFiles)
-  const origins: Origin[] = []
   // A variable of the stack names a directory of the nodes on purpose.
   const projectDir = Object.hasOwn(stackVariables, 'PWD') ? undefined : workingDir
   const storedValues = new Set<string>()
   const limits = { own: toOwnEnvironment({ ...options, directory, own: shell }, workingDir, envFiles), storedValues }
-  const loading = { ...options, ...limits, ...reading, environment, workingDir, projectDir, depth: 0, origins }
-  const whole = withoutDottedNames(withoutIncludes(loadTogether(files, loading)))
+  const loading = { ...options, ...limits, ...reading, environment, workingDir, projectDir, depth: 0, ...startRun() }
+  const { origins } = loading
+  const whole = withoutDottedNames(loadTogether(files, loading))
   checkJobsStayApart(whole, origins)
   if (options.delegation) checkStoredProfiles(whole, loading)
   const hasTemplates = origins.some(({ document }) => document.templates.length > 0)
@@ -121,7 +115,7 @@ export function mergeComposeFiles(named: readonly string[], options: ComposeLoad
     const keepsTemplate = (path: Path, text: string): boolean =>
       at(path) || options.keepsTemplate?.(path, text) === true
     if (!hasTemplates) return parseTemplates(whole)
-    return parseTemplates(withoutDottedNames(loadTogether(files, { ...loading, origins: [], keepsTemplate })))
+    return parseTemplates(withoutDottedNames(loadTogether(files, { ...loading, ...startRun(), keepsTemplate })))
   }
   const warnings = [...notes, ...listUnsetWarnings(origins)]
   const merged = {
@@ -182,7 +176,7 @@ export function toComposeFile(project: ComposeProject): ComposeFile {
 }
 
 function listUnsetWarnings(origins: readonly Origin[]): readonly string[] {
-  const unset = new Map(origins.flatMap(({ document }) => [...document.unset]))
+  const unset = new Map(listDocuments(origins).flatMap((document) => [...document.unset]))
   return [...unset].map(([name, where]) => `${where}: the variable ${name} is not set, and becomes empty`)
 }
 
@@ -219,7 +213,23 @@ function toOwnEnvironment(
   return (delegation && unlessRequired(read)) ?? own
 }
 
-interface Loading extends ComposeLoadOptions {
+/** What one pass over the files of a project collects. */
+interface Run {
+  readonly origins: Origin[]
+  /** The files that `extends` has read, by the variables that they got and by their paths. */
+  readonly bases: Map<Environment, Map<string, ServiceSource>>
+  readonly documents: Allowance
+  readonly size: Allowance
+}
+
+const startRun = (): Run => ({
+  origins: [],
+  bases: new Map(),
+  documents: createDocumentLimit(),
+  size: createSizeLimit(),
+})
+
+interface Loading extends ComposeLoadOptions, Run {
   readonly own: Environment
   /** Collects `ComposeFile.storedValues`. */
   readonly storedValues: Set<string>
@@ -227,26 +237,35 @@ interface Loading extends ComposeLoadOptions {
   /** The directory for which `$PWD` stands in a mount. */
   readonly projectDir: string | undefined
   readonly depth: number
-  /** Collects the files that are read. */
-  readonly origins: Origin[]
   readonly defaults: Map<string, readonly EnvLine[]>
   /** Returns the lines that the cluster keeps for the env file at an absolute path. */
   readonly findKept?: (path: string) => readonly EnvLine[] | undefined
 }
 
-function read(file: string, loading: Loading): ComposeDocument {
-  const { workingDir, projectDir } = loading
-  if (loading.origins.length > MAX_READS)
-    throw invalidArgument('compose-file', `${file}: include and extends are used more than ${MAX_READS} times`)
-  const document = readDocument(file, { ...loading, projectPath: projectDir && relative(workingDir, projectDir) })
-  const { delegation, storedValues } = loading
-  for (const value of delegation ? checkStoredValues(document, loading, delegation) : []) storedValues.add(value)
-  return document
+function read(file: string, loading: Loading): readonly ComposeDocument[] {
+  const { workingDir, projectDir, delegation, storedValues } = loading
+  const projectPath = projectDir && relative(workingDir, projectDir)
+  const documents = readDocuments(file, { ...loading, projectPath }, loading.size)
+  loading.documents.spend(documents.length)
+  for (const document of documents) {
+    for (const value of delegation ? checkStoredValues(document, loading, delegation) : []) storedValues.add(value)
+  }
+  return documents
+}
+
+/** Checks a part of a document before it is merged, because only the document knows its lines. */
+function check(document: ComposeDocument, written: Tree, { keepsTemplate }: Loading): void {
+  if (keepsTemplate === undefined) checkShape(written, document.where)
+}
+
+function checkServiceCount({ file }: ComposeDocument, whole: Tree): void {
+  if (Object.keys(tree(whole['services'])).length > MAX_SERVICES)
+    throw invalidArgument('compose-file', `${file}: a project can have at most ${MAX_SERVICES} services`)
 }
 
 /** `services: !reset` must not remove the jobs, so the paths apply to the sections as they were written. */
-const withoutTagged = (file: Tree, paths: readonly Path[]): Tree =>
-  withJobsAsServices(paths.reduce(withoutPath, withJobsApart(file)))
+const withoutTagged = (file: Tree, { reset, override }: ComposeDocument): Tree =>
+  withJobsAsServices(withoutPaths(withJobsApart(file), [...reset, ...override]))
 
 /** Refuses a service that has become a job, by `extends` or by a job of its name in another file. It would stop. */
 function checkJobsStayApart(whole: Tree, origins: readonly Origin[]): void {
@@ -260,45 +279,55 @@ function checkJobsStayApart(whole: Tree, origins: readonly Origin[]): void {
   }
 }
 
+/** Merges the documents of these files, each together with all files that it refers to. */
 function loadTogether(files: readonly string[], loading: Loading): Tree {
-  return files
-    .map((file) => loadOne(file, loading))
-    .reduce<Tree>((merged, { tree: over, reset, override }) => {
-      const base = withoutTagged(merged, [...reset, ...override])
-      return mergeTrees(base, withoutTagged(over, reset))
-    }, {})
+  if (loading.depth > MAX_DEPTH) throw invalidArgument('compose-file', `${files.join(', ')}: include cycle detected`)
+  let merged: Tree = {}
+  for (const document of files.flatMap((file) => read(file, loading))) {
+    merged = mergeTrees(withoutTagged(merged, document), loadDocument(document, loading))
+    checkServiceCount(document, merged)
+  }
+  return merged
 }
 
-/** Loads a file together with all files that it refers to. */
-function loadOne(file: string, loading: Loading): ComposeDocument {
-  if (loading.depth > MAX_DEPTH) throw invalidArgument('compose-file', `${file}: include cycle detected`)
-  const document = read(file, loading)
-  const services = Object.fromEntries(
-    Object.keys(tree(document.tree['services'])).map((name) => [
-      name,
-      withoutDuplicates(extended({ name, heir: name, document, loading, depth: 0 })),
-    ]),
+/** A document may change or extend a service that it includes. */
+function loadDocument(document: ComposeDocument, loading: Loading): Tree {
+  check(document, document.written, loading)
+  const { include, ...own } = document.tree
+  const whole = mergeTrees(withoutTagged(loadIncludes(document.file, listed(include), loading), document), own)
+  checkServiceCount(document, whole)
+  const source = { documents: [document], services: tree(whole['services']), workingDir: loading.workingDir }
+  const services = Object.keys(source.services).map(
+    (name) => [name, withoutDuplicates(extended({ name, heir: name, source, loading, depth: 0 }))] as const,
   )
-  const own: Tree = 'services' in document.tree ? { ...document.tree, services } : document.tree
   loading.origins.push({ document, isNamed: loading.depth === 0 })
-  return { ...document, tree: included(file, own, loading) }
+  return 'services' in whole ? { ...whole, services: Object.fromEntries(services) } : whole
 }
 
 // ---------------------------------------------------------------------------------------------- extends
+
+/** The services among which `extends` chooses. */
+interface ServiceSource {
+  readonly documents: readonly ComposeDocument[]
+  readonly services: Tree
+  /** Where their relative paths start. */
+  readonly workingDir: string
+}
 
 interface Extending {
   readonly name: string
   /** The service of the project that gets the result. */
   readonly heir: string
-  readonly document: ComposeDocument
+  readonly source: ServiceSource
   readonly loading: Loading
   readonly depth: number
 }
 
 /** Returns a service merged over the service that it extends. */
-function extended({ name, heir, document, loading, depth }: Extending): unknown {
-  const service = tree(document.tree['services'])[name]
-  if (!isRecord(service) || !('extends' in service)) return service
+function extended({ name, heir, source, loading, depth }: Extending): unknown {
+  const service = source.services[name]
+  const document = source.documents.findLast((each) => hasService(each, name))
+  if (document === undefined || !isRecord(service) || !('extends' in service)) return service
   const refuse = (problem: string): Error =>
     invalidArgument('compose-file', `${document.where(['services', name, 'extends'])}: services.${name}${problem}`)
   if (depth > MAX_DEPTH) throw refuse(': circular reference in extends')
@@ -307,150 +336,77 @@ function extended({ name, heir, document, loading, depth }: Extending): unknown 
   const otherName = parseText(base['service'])
   const otherFile = parseText(base['file'])
   if (otherName === undefined) throw refuse('.extends needs the name of a service')
-  const path = otherFile === undefined ? undefined : resolvePath(loading.workingDir, otherFile)
-  const other = path === undefined ? document : read(path, { ...loading, workingDir: dirname(path) })
-  if (!Object.hasOwn(tree(other.tree['services']), otherName))
-    throw refuse(`.extends: service "${otherName}" not found in ${other.file}`)
-  const workingDir = path === undefined ? loading.workingDir : dirname(path)
-  const from = extended({
-    name: otherName,
-    heir,
-    document: other,
-    loading: { ...loading, workingDir },
-    depth: depth + 1,
+  const directory = { ...loading.directory, workingDir: source.workingDir }
+  const path = otherFile === undefined ? undefined : resolveFilePath(directory, otherFile)
+  const other = path === undefined ? source : readBase(path, loading)
+  if (!Object.hasOwn(other.services, otherName))
+    throw refuse(`.extends: service "${otherName}" not found in ${path ?? document.file}`)
+  const declaring = other.documents.filter((each) => hasService(each, otherName))
+  // Like Compose, check only the service that is used. The rest of the file may be of any kind.
+  for (const each of declaring) check(each, selectService(each, otherName), loading)
+  const from = tree(extended({ name: otherName, heir, source: other, loading, depth: depth + 1 }))
+  loading.size.spend(JSON.stringify(from).length)
+  for (const each of declaring) loading.origins.push({ document: each, extended: { name: otherName, heir } })
+  const inherited = path === undefined ? from : serviceFrom({ from: other.workingDir, to: source.workingDir }, from)
+  const tagged = [...document.reset, ...document.override]
+    .filter(([kind, key]) => (kind === 'services' || kind === 'jobs') && key === name)
+    .map((each) => each.slice(2))
+  return mergeTrees(withoutPaths(inherited, tagged), own)
+}
+
+const hasService = (document: ComposeDocument, name: string): boolean =>
+  Object.hasOwn(tree(document.tree['services']), name)
+
+/** Returns a file with only this service or job. */
+function selectService({ written }: ComposeDocument, name: string): Tree {
+  const section = Object.hasOwn(tree(written['jobs']), name) ? 'jobs' : 'services'
+  return { [section]: { [name]: tree(written[section])[name] } }
+}
+
+/** Reads a file only once, however many services extend it. */
+function readBase(path: string, loading: Loading): ServiceSource {
+  const bases = getOrCreate(loading.bases, loading.environment, () => new Map())
+  return getOrCreate(bases, path, () => {
+    const workingDir = dirname(path)
+    const documents = read(path, { ...loading, workingDir })
+    const whole = documents.reduce<Tree>((merged, each) => mergeTrees(withoutTagged(merged, each), each.tree), {})
+    return { documents, services: tree(whole['services']), workingDir }
   })
-  loading.origins.push({ document: other, extended: { name: otherName, heir } })
-  const inherited =
-    path === undefined ? tree(from) : serviceFrom({ from: workingDir, to: loading.workingDir }, tree(from))
-  const inService = (paths: readonly Path[]): readonly Path[] =>
-    paths
-      .map(toServicePath)
-      .filter(([kind, key]) => kind === 'services' && key === name)
-      .map((each) => each.slice(2))
-  return mergeTrees(inService([...document.reset, ...document.override]).reduce(withoutPath, inherited), own)
 }
 
 // ---------------------------------------------------------------------------------------------- include
 
-/**
- * Merges a file over the files that it includes. The same name in both is an error, unless both definitions are equal.
- */
-function included(file: string, own: Tree, loading: Loading): Tree {
-  const entries = Array.isArray(own['include']) ? (own['include'] as unknown[]) : []
-  const others = entries.map((entry) => includedTree(file, isRecord(entry) ? entry : { path: entry }, loading))
-  return [...others, own].reduce<Tree>((merged, each) => joined(file, merged, each), {})
+const RESOURCES = ['services', 'networks', 'volumes', 'secrets', 'configs'] as const
+
+/** Returns the objects of the included files. As in Compose, an earlier file overrides a later one. */
+function loadIncludes(file: string, entries: readonly unknown[], loading: Loading): Tree {
+  const sections = new Map<string, Map<string, unknown>>()
+  for (const entry of entries) {
+    const included = loadInclude(file, isRecord(entry) ? entry : { path: entry }, loading)
+    for (const kind of RESOURCES.filter((each) => each in included)) {
+      const section = getOrCreate(sections, kind, () => new Map())
+      for (const [name, value] of Object.entries(tree(included[kind]))) {
+        const earlier = section.get(name) ?? value
+        // Two files may include the same third one, whose steps must not run twice.
+        section.set(name, isSame(earlier, value) ? value : mergeTrees(tree(value), tree(earlier)))
+      }
+    }
+  }
+  return Object.fromEntries(sections.entries().map(([kind, section]) => [kind, Object.fromEntries(section)]))
 }
 
-function includedTree(file: string, entry: Tree, loading: Loading): Tree {
-  const paths = (parseList(entry['path']) ?? []).map((path) => resolvePath(loading.workingDir, path))
+function loadInclude(file: string, entry: Tree, loading: Loading): Tree {
+  const resolve = (path: string): string =>
+    resolveFilePath({ ...loading.directory, workingDir: loading.workingDir }, path)
+  const paths = (parseList(entry['path']) ?? []).map(resolve)
   const [first] = paths
   if (first === undefined) throw invalidArgument('compose-file', `${file}: include needs a path`)
-  const directory = parseText(entry['project_directory'])
-  const workingDir = directory === undefined ? dirname(first) : resolvePath(loading.workingDir, directory)
-  const envFiles = parseList(entry['env_file'])?.map((path) => resolvePath(loading.workingDir, path))
+  const workingDir = resolve(parseText(entry['project_directory']) ?? dirname(first))
+  const envFiles = parseList(entry['env_file'])?.map(resolve)
   const environment = withEnvFiles(loading, workingDir, envFiles)
   const own = toOwnEnvironment(loading, workingDir, envFiles)
   return treeFrom(
     { from: workingDir, to: loading.workingDir },
-    withoutIncludes(loadTogether(paths, { ...loading, environment, own, workingDir, depth: loading.depth + 1 })),
+    loadTogether(paths, { ...loading, environment, own, workingDir, depth: loading.depth + 1 }),
   )
-}
-
-const RESOURCES = ['services', 'networks', 'volumes', 'secrets', 'configs'] as const
-
-function joined(file: string, base: Tree, over: Tree): Tree {
-  const merged: Record<string, unknown> = { ...base, ...over }
-  for (const kind of RESOURCES) {
-    const before = tree(base[kind])
-    const after = tree(over[kind])
-    for (const [name, value] of Object.entries(after)) {
-      if (name in before && !isSame(before[name], value))
-        throw invalidArgument('compose-file', `${file}: ${kind}.${name} conflicts with an imported resource`)
-    }
-    if (kind in base || kind in over) merged[kind] = { ...before, ...after }
-  }
-  return merged
-}
-
-/** Compares two parsed values. The order of keys does not count. */
-function isSame(left: unknown, right: unknown): boolean {
-  const sorted = (_key: string, value: unknown): unknown =>
-    isRecord(value) ? Object.fromEntries(Object.entries(value).sort(([a], [b]) => (a < b ? -1 : 1))) : value
-  return JSON.stringify(left, sorted) === JSON.stringify(right, sorted)
-}
-
-function withoutIncludes(whole: Tree): Tree {
-  return Object.fromEntries(Object.entries(whole).filter(([key]) => key !== 'include'))
-}
-
-// ------------------------------------------------------------------------------ paths of another directory
-
-/** The directories in which relative paths start, before and after. */
-interface Move {
-  readonly from: string
-  readonly to: string
-}
-
-/** A relative path stays relative, because that makes it a path of the project, and not one of the nodes. */
-const moved = ({ from, to }: Move, path: string): string =>
-  isAbsolute(path) || path.startsWith('~') ? path : relative(to, resolvePath(from, path))
-
-/**
- * The default context of an included service is the directory of its file. This does not apply to an extended service.
- */
-const withContext = (service: Tree): Tree =>
-  isRecord(service['build']) ? { ...service, build: { context: '.', ...service['build'] } } : service
-
-function treeFrom(move: Move, whole: Tree): Tree {
-  const each = (kind: string, change: (value: Tree) => Tree): Tree =>
-    kind in whole
-      ? {
-          [kind]: Object.fromEntries(
-            Object.entries(tree(whole[kind])).map(([name, value]) => [name, isRecord(value) ? change(value) : value]),
-          ),
-        }
-      : {}
-  const payload = (value: Tree): Tree =>
-    typeof value['file'] === 'string' ? { ...value, file: moved(move, value['file']) } : value
-  return {
-    ...whole,
-    ...each('services', (service) => serviceFrom(move, withContext(service))),
-    ...each('secrets', payload),
-    ...each('configs', payload),
-  }
-}
-
-function serviceFrom(move: Move, service: Tree): Tree {
-  const { volumes, build, pre_start: steps } = service
-  const fileFrom = (entry: unknown): unknown =>
-    isRecord(entry) ? { ...entry, path: moved(move, String(entry['path'])) } : moved(move, String(entry))
-  const files = (key: string): Tree => (service[key] ? { [key]: [service[key]].flat().map(fileFrom) } : {})
-  return {
-    ...service,
-    ...(Array.isArray(volumes) && { volumes: volumes.map((entry: unknown) => volumeFrom(move, entry)) }),
-    ...(Boolean(build) && { build: buildFrom(move, buildOf(build)) }),
-    ...(Array.isArray(steps) && { pre_start: steps.map((step) => serviceFrom(move, tree(step))) }),
-    ...files('env_file'),
-    ...files('label_file'),
-  }
-}
-
-function buildFrom(move: Move, build: Tree): Tree {
-  const contextFrom = (context: unknown): unknown =>
-    typeof context !== 'string' || isRemote(context) || context.startsWith('service:') ? context : moved(move, context)
-  const named = Object.entries(parsePairs(build['additional_contexts'])).map(
-    ([name, each]) => [name, contextFrom(each)] as const,
-  )
-  return {
-    ...build,
-    ...('context' in build && { context: contextFrom(build['context']) }),
-    ...(named.length > 0 && { additional_contexts: Object.fromEntries(named) }),
-  }
-}
-
-/** Moves the source of a bind mount, in the short form `./data:/data` or the long form. */
-function volumeFrom(move: Move, entry: unknown): unknown {
-  if (!isRecord(entry)) return String(entry).replace(/^\.[^:]*(?=:)/, (source) => moved(move, source))
-  const { type, source } = entry
-  return type === 'bind' && typeof source === 'string' ? { ...entry, source: moved(move, source) } : entry
 }

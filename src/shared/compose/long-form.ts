@@ -5,15 +5,15 @@
  * It formats the merged YAML rather than the typed project, because the output keeps extensions and adds no defaults.
  */
 import { stringify } from 'yaml'
-import { resolvePath } from '../base/clean-path.ts'
 import { formatDuration } from '../base/units.ts'
-import { splitCommand } from './commands.ts'
+import { toWords } from './commands.ts'
 import type { ComposeDirectory } from './files.ts'
+import { resolveFilePath } from './files.ts'
 import { escapeDollars, interpolateTree } from './interpolate.ts'
 import { withJobsApart } from './job-section.ts'
 import type { ComposeFile } from './load.ts'
 import { listed, parseHosts, parsePairs } from './merge.ts'
-import { hostPath } from './mounts.ts'
+import { withLines } from './places.ts'
 import { mergeContainers } from './pre-start.ts'
 import type { ComposeService, ResourceKind } from './schema.ts'
 import { isRecord } from './shapes.ts'
@@ -24,10 +24,12 @@ import { EnvFiles } from './variables/env-files.ts'
 type Change = (value: unknown, place: string) => unknown
 
 /** Returns the long form of a compose file. */
-export function longForm(loaded: ComposeFile): Tree {
+export const longForm = (loaded: ComposeFile): Tree => withLines(loaded, () => toLongForm(loaded))
+
+function toLongForm(loaded: ComposeFile): Tree {
   const { tree: whole, project, directory } = loaded
   const envFiles = new EnvFiles(loaded, new Map())
-  const file: Change = (value) => resolvePath(directory.workingDir, String(value))
+  const file: Change = (value) => resolveFilePath(directory, String(value))
   const services = Object.fromEntries(
     sortedEntries(tree(whole['services'])).map(([name, written]) => {
       const place = `services.${name}`
@@ -88,7 +90,7 @@ const sortedEntries = (value: Tree): readonly (readonly [string, unknown])[] =>
   Object.entries(value).sort(([a], [b]) => (a < b ? -1 : 1))
 const labels: Change = (value) => Object.fromEntries(sortedEntries(parseLabels(value)))
 const pairs: Change = (value) => Object.fromEntries(sortedEntries(parsePairs(value)))
-const words: Change = (value) => (Array.isArray(value) ? value.map(String) : splitCommand(String(value)).words)
+const words: Change = (value, place) => toWords(Array.isArray(value) ? value.map(String) : String(value), place)
 const list: Change = (value) => parseList(value)
 const bytes: Change = (value, place) => String(parseBytes(value, place))
 const duration: Change = (value, place) => formatDuration(parseDuration(value, place))
@@ -221,7 +223,7 @@ function volumeForm(entry: Tree, place: string, directory: ComposeDirectory): Tr
   const size = tree(tmpfs)['size'] ?? undefined
   return {
     ...entry,
-    ...(entry['type'] === 'bind' && typeof source === 'string' ? { source: hostPath(source, directory) } : {}),
+    ...(entry['type'] === 'bind' && typeof source === 'string' ? { source: resolveFilePath(directory, source) } : {}),
     ...(size === undefined ? {} : { tmpfs: { ...tree(tmpfs), size: parseBytes(size, `${place}.tmpfs.size`) } }),
   }
 }

@@ -1,5 +1,6 @@
 /** Merges compose files: a later file extends and overrides earlier ones. Follows compose-spec, 13-merge.md. */
 import type { Path } from './interpolate.ts'
+import { getOrCreate } from './maps.ts'
 import { isRecord } from './shapes.ts'
 
 export type Tree = Readonly<Record<string, unknown>>
@@ -27,6 +28,7 @@ const KEYED: Readonly<Record<string, (entry: unknown) => string>> = {
       : portKey(String(entry).replace(/\/.*/, '').split(':'), String(entry).split('/')[1]),
   volumes: targetOf,
   devices: targetOf,
+  env_file: (entry) => String(isRecord(entry) ? entry['path'] : entry),
   secrets: (entry) => fileKey('/run/secrets/', entry),
   configs: (entry) => fileKey('/', entry),
 }
@@ -34,10 +36,13 @@ const KEYED: Readonly<Record<string, (entry: unknown) => string>> = {
 const portKey = (parts: readonly unknown[], protocol: unknown): string =>
   `${parts.filter(Boolean).join(':')}/${String(protocol ?? 'tcp')}`
 
+/** `c:/data:ro` is a volume named `c`, because `ro` cannot be the path in the container. */
+export const WINDOWS_DRIVE = /^[a-z]:(?=\\|\/[^:]*:\/)/i
+
 /** Returns the path in the container, of a volume or a device. */
 export function targetOf(entry: unknown): string {
   if (isRecord(entry)) return JSON.stringify(entry['target'] ?? entry['source'] ?? entry).replace(/(?<=[^"])\/+"$/, '"')
-  return targetOf({ target: String(entry).split(':')[1] ?? String(entry) })
+  return targetOf({ target: String(entry).replace(WINDOWS_DRIVE, '').split(':')[1] ?? String(entry) })
 }
 
 function fileKey(directory: string, entry: unknown): string {
@@ -55,27 +60,42 @@ export function mergeTrees(base: Tree, over: Tree, hasNames = false): Tree {
 }
 
 function mergeValue(key: string, before: unknown, after: unknown): unknown {
-  if (after === null || after === undefined) return before
+  // `command: null` returns to the image's command.
   if (REPLACED.has(key)) return after
+  if (after === null || after === undefined) return before
   if (PAIRS.has(key)) return { ...parsePairs(before), ...parsePairs(after) }
-  if (ONE_OR_MORE.has(key)) return [...new Set([...listed(before), ...listed(after)])]
-  if (key === 'extra_hosts') return [...new Set([...parseHosts(before), ...parseHosts(after)])]
-  if (
-    key === 'logging' &&
-    isRecord(before) &&
-    isRecord(after) &&
-    driverOf(before) !== driverOf(after) &&
-    after['driver'] !== undefined
-  )
-    return after
-  if (key === 'build') return mergeTrees(buildOf(before), buildOf(after))
+  if (ONE_OR_MORE.has(key)) return mergeLists(key, listed(before), listed(after))
   if (APPENDED.has(key)) return [...listed(before), ...listed(after)]
-  if (Array.isArray(before) && Array.isArray(after)) return mergeLists(key, before, after)
-  if (key === 'networks' || key === 'depends_on') {
-    if (Array.isArray(before) !== Array.isArray(after))
-      return mergeTrees(namesOf(key, before), namesOf(key, after), true)
-  }
-  return isRecord(before) && isRecord(after) ? mergeTrees(before, after, NAMED.has(key)) : after
+  if (key === 'extra_hosts') return [...new Set([...parseHosts(before), ...parseHosts(after)])]
+  if (key === 'logging' && haveOtherDrivers(before, after)) return after
+  if (Array.isArray(before) && Array.isArray(after))
+    return key === 'config' ? mergePools(before, after) : mergeLists(key, before, after)
+  const base = toMapping(key, before)
+  const over = toMapping(key, after)
+  return isRecord(base) && isRecord(over) ? mergeTrees(base, over, NAMED.has(key)) : after
+}
+
+/** Returns the long form of a value that may be written as a mapping, and any other value as it is. */
+function toMapping(key: string, value: unknown): unknown {
+  if (isRecord(value)) return value
+  if (PAIRS.has(key)) return parsePairs(value)
+  if (key === 'networks' || key === 'depends_on') return namesOf(key, value)
+  if (key === 'extra_hosts') return groupHosts(value)
+  return key === 'build' ? buildOf(value) : value
+}
+
+/** Returns the addresses of each host. */
+function groupHosts(value: unknown): Tree {
+  const byHost = new Map<string, string[]>()
+  for (const [host = '', address = ''] of parseHosts(value).map((entry) => entry.split(/:(.*)/s)))
+    getOrCreate(byHost, host, () => []).push(address)
+  return Object.fromEntries(byHost)
+}
+
+/** The later file chooses the subnets of a network. One that both files have keeps its earlier settings. */
+function mergePools(before: readonly unknown[], after: readonly unknown[]): readonly unknown[] {
+  const bySubnet = new Map(before.filter(isRecord).map((pool) => [pool['subnet'], pool]))
+  return after.filter(isRecord).map((pool) => ({ ...bySubnet.get(pool['subnet']), ...pool }))
 }
 
 /** Returns `build` in the long form. */
@@ -95,7 +115,9 @@ export function parseHosts(value: unknown): readonly string[] {
 }
 
 /** The options of different log drivers are not merged. */
-const driverOf = (logging: Tree): unknown => logging['driver'] ?? 'json-file'
+function haveOtherDrivers(...settings: readonly unknown[]): boolean {
+  return new Set(settings.filter(isRecord).flatMap((logging) => logging['driver'] ?? [])).size > 1
+}
 
 export const listed = (value: unknown): readonly unknown[] =>
   Array.isArray(value) ? value : value === null || value === undefined ? [] : [value]
@@ -125,12 +147,23 @@ export function namesOf(key: string, value: unknown): Tree {
     : ((value ?? {}) as Tree)
 }
 
-/** Returns the tree without the value at the path. Returns the same tree when there is no such value. */
-export function withoutPath(tree: Tree, [key, ...rest]: Path): Tree {
-  if (key === undefined || !(key in tree)) return tree
-  if (rest.length === 0) return Object.fromEntries(Object.entries(tree).filter(([each]) => each !== String(key)))
-  const inner = tree[key]
-  return isRecord(inner) ? { ...tree, [key]: withoutPath(inner, rest) } : tree
+/**
+ * Returns the tree without the values at these paths. A path may lead into a short form, such as a list of names.
+ *
+ * @param hasNames whether the user has chosen the keys
+ */
+export function withoutPaths(tree: Tree, paths: readonly Path[], hasNames = false): Tree {
+  if (paths.length === 0) return tree
+  const byKey = Map.groupBy(paths, ([key]) => key)
+  const entries = Object.entries(tree).flatMap(([key, value]): [string, unknown][] => {
+    const below = byKey.get(key)?.map((path) => path.slice(1))
+    if (below === undefined) return [[key, value]]
+    if (below.some((path) => path.length === 0)) return []
+    const rule = hasNames ? '' : key
+    const mapping = toMapping(rule, value)
+    return [[key, isRecord(mapping) ? withoutPaths(mapping, below, NAMED.has(rule)) : value]]
+  })
+  return Object.fromEntries(entries)
 }
 
 /** Converts a list of `key=value` to a map. A key without `=` has the value null. */

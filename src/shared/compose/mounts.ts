@@ -3,9 +3,9 @@
  * cli/compose/convert/volume.go.
  */
 import type { Mount } from '../api-types/containers.ts'
-import { resolvePath } from '../base/clean-path.ts'
 import type { ComposeDirectory } from './files.ts'
 import { errorAt } from './errors.ts'
+import { resolveFilePath } from './files.ts'
 import type { ComposeProject, ComposeService, ServiceVolume } from './schema.ts'
 import { nameOf, NAMESPACE_LABEL } from './names.ts'
 import { filled, given, parseBytes, parseMode } from './values.ts'
@@ -28,13 +28,6 @@ export function toMounts(place: string, service: ComposeService, context: MountC
     ...volumes.map((entry, index) => toMount(`${place}.volumes[${index}]`, entry, context)),
     ...tmpfs.map((text) => shortTmpfs(`${place}.tmpfs`, text)),
   ]
-}
-
-export function hostPath(source: string, directory: ComposeDirectory): string {
-  return resolvePath(
-    directory.workingDir,
-    source.replace(/^~/, () => directory.home),
-  )
 }
 
 /** Parses the short form of a tmpfs: `/run:size=64m,mode=1777,noexec`. */
@@ -81,7 +74,7 @@ function toMount(place: string, entry: ServiceVolume, context: MountContext): Mo
   const common: Mount = given({ Type: type, Target: target, ReadOnly: entry.read_only, Consistency: entry.consistency })
   switch (type) {
     case 'bind':
-      return given({ ...common, Source: hostPath(source, context.directory), BindOptions: toBindOptions(entry) })
+      return given({ ...common, Source: resolveFilePath(context.directory, source), BindOptions: toBindOptions(entry) })
     case 'tmpfs':
       return given({ ...common, TmpfsOptions: filled({ SizeBytes: entry.tmpfs?.size, Mode: entry.tmpfs?.mode }) })
     case 'image':

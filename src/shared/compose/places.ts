@@ -1,4 +1,5 @@
 /** Finds the file and line of a place in the merged project, such as `services.web.volumes[1]`. */
+import { EssaimError, invalidArgument } from '../base/errors.ts'
 import type { ComposeDocument } from './document.ts'
 import type { Path } from './interpolate.ts'
 import { targetOf, type Tree } from './merge.ts'
@@ -14,6 +15,11 @@ export interface Origin {
   readonly extended?: { readonly name: string; readonly heir: string }
 }
 
+/** Returns each document once. One that many services extend is the origin of each. */
+export const listDocuments = (origins: readonly Origin[]): readonly ComposeDocument[] => [
+  ...new Set(origins.map(({ document }) => document)),
+]
+
 interface Project {
   readonly tree: Tree
   readonly origins: readonly Origin[]
@@ -23,6 +29,18 @@ interface Project {
 export function locate(project: Project, place: string): string {
   const found = findOrigin(project, place)
   return found?.document.where(found.path) ?? ''
+}
+
+/** Calls `read`, and adds the file and line to an error from `errorAt`. */
+export function withLines<T>(project: Project, read: () => T): T {
+  try {
+    return read()
+  } catch (error) {
+    if (!(error instanceof EssaimError) || typeof error.facts['place'] !== 'string') throw error
+    throw invalidArgument('compose-file', `${locate(project, error.facts['place'])}: ${error.message}`, {
+      cause: error,
+    })
+  }
 }
 
 /** Returns the file at which `locate` points, and a function that reads the place in any version of that file. */

@@ -4,7 +4,7 @@
  */
 import { fitKey } from '../releases/fit-name.ts'
 import { isSameImage } from '../syntax/image-reference.ts'
-import { splitCommand } from './commands.ts'
+import { toWords } from './commands.ts'
 import type { Conversion } from './conversion.ts'
 import { mergeLists } from './merge.ts'
 import { networksOf } from './names.ts'
@@ -71,8 +71,8 @@ function toJob(step: ComposeContainer, owner: Owner): ComposeService {
     ...merged,
     image: hasOwnImage ? step.image : service.image,
     // Unlike other lists, commands are not joined.
-    entrypoint: toWords(step.entrypoint ?? written.entrypoint),
-    command: toWords(step.command ?? written.command),
+    entrypoint: toWords(step.entrypoint ?? written.entrypoint, `services.${owner.name}.entrypoint`),
+    command: toWords(step.command ?? written.command, `services.${owner.name}.command`),
     // The service's old tasks still run. So a step must neither answer to their names, nor wait for what they reserve.
     hostname: ownValue('hostname', step, owner),
     networks: mapValues(networksOf(merged), (settings) => ({
@@ -85,9 +85,6 @@ function toJob(step: ComposeContainer, owner: Owner): ComposeService {
     deploy: toDeploy(step, owner),
   }
 }
-
-const toWords = (command: ComposeContainer['command']): readonly string[] | undefined =>
-  typeof command === 'string' ? splitCommand(command).words : command
 
 function toDeploy(step: ComposeContainer, owner: Owner): ComposeDeploy {
   const { placement, resources } = owner.written.deploy ?? {}

@@ -3,8 +3,8 @@
  * publish all of it. See docs/design/builds.md#private-files.
  */
 import type { Conversion } from './conversion.ts'
+import { resolveFilePath } from './files.ts'
 import type { ComposeFile } from './load.ts'
-import { hostPath } from './mounts.ts'
 import { tree } from './values.ts'
 import { listEnvPaths } from './variables/env-files.ts'
 
@@ -22,7 +22,7 @@ export function listSecretFiles({ project, directory, origins }: ComposeFile): r
     .filter(({ isNamed }) => isNamed)
     .flatMap(({ document }) => Object.values(tree(document.tree['secrets'])).map((secret) => tree(secret)['file']))
   const files = [...project.secrets.values().map(({ file }) => file), ...written]
-  return [...new Set(files.flatMap((file) => (typeof file === 'string' ? hostPath(file, directory) : [])))]
+  return [...new Set(files.flatMap((file) => (typeof file === 'string' ? resolveFilePath(directory, file) : [])))]
 }
 
 /** @param path absolute */

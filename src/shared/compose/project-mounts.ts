@@ -4,9 +4,8 @@ import { PLACEHOLDER_FILES } from '../api-types/releases.ts'
 import { resolvePath } from '../base/clean-path.ts'
 import type { Conversion } from './conversion.ts'
 import { isDataFile } from './data-files.ts'
-import { basename, isAbsolute, relative, type DirectoryEntry } from './files.ts'
+import { basename, isAbsolute, relative, resolveFilePath, type DirectoryEntry } from './files.ts'
 import type { ComposeFile } from './load.ts'
-import { hostPath } from './mounts.ts'
 import type { ServiceVolume } from './schema.ts'
 
 export interface ProjectDirectory {
@@ -89,7 +88,7 @@ function toProjectMount(
 ): ProjectMount | undefined {
   const source = entry.source ?? ''
   if (entry.type !== 'bind' || source === '' || isAbsolute(source) || !entry.target.startsWith('/')) return undefined
-  const path = hostPath(source, directory)
+  const path = resolveFilePath(directory, source)
   const isHome = source.startsWith('~')
   const target = cleanTarget(entry.target)
   return {

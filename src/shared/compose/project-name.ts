@@ -1,6 +1,6 @@
 /** Finds the name of a project as Docker Compose does. Follows compose-spec, 04-version-and-name.md. */
 import { invalidArgument } from '../base/errors.ts'
-import { readDocument } from './document.ts'
+import { readDocuments } from './document.ts'
 import { basename, readText } from './files.ts'
 import { findComposeFiles, locateProject, type SearchOptions } from './find.ts'
 import type { Path } from './interpolate.ts'
@@ -34,7 +34,7 @@ export function findProjectName(named: readonly string[], options: SearchOptions
   const mayHaveName = (file: string): boolean => file === '-' || NAME_KEY.test(readText(options.directory, file))
   const documents = files
     .filter(mayHaveName)
-    .map((file) => readDocument(file, { ...options, environment, keepsTemplate }))
+    .flatMap((file) => readDocuments(file, { ...options, environment, keepsTemplate }))
   const written = documents.map(({ tree }) => parseText(tree['name'])).findLast((each) => each !== undefined)
   const name = normalize(written ?? basename(workingDir))
   if (name !== '') return name

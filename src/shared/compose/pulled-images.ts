@@ -1,9 +1,8 @@
 /** Lists the images that `essaim compose pull` looks up. */
 import { tagIn } from '../syntax/image-reference.ts'
 import { contextOf, listBuilders } from './build-contexts.ts'
-import { isRemote } from './files.ts'
+import { isRemote, resolveFilePath } from './files.ts'
 import type { ComposeFile } from './load.ts'
-import { hostPath } from './mounts.ts'
 import { withoutDots } from './names.ts'
 import { selectEnabled } from './profiles.ts'
 import type { ComposeService } from './schema.ts'
@@ -74,7 +73,7 @@ function findReasonToSkip(file: ComposeFile, options: PullSelection, name: strin
 
   const context = contextOf(source)
   const hasContext =
-    !isRemote(context) && file.directory.inspect?.(hostPath(context, file.directory))?.kind === 'directory'
+    !isRemote(context) && file.directory.inspect?.(resolveFilePath(file.directory, context))?.kind === 'directory'
   const isPulled = image !== '' && (source.pull_policy === 'always' || !hasContext)
   return isPulled && !options.skipsBuildable ? undefined : 'its image is built'
 }

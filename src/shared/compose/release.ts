@@ -21,9 +21,9 @@ import { findImage, toPullPolicy, withHistoryWarning, type ServiceImage } from '
 import type { Upload } from './build-contexts.ts'
 import { listBuildSecrets } from './build-options.ts'
 import type { Conversion, UntrackedFiles } from './conversion.ts'
+import { resolveFilePath } from './files.ts'
 import { valueOf } from './interpolate.ts'
 import type { ComposeFile } from './load.ts'
-import { hostPath } from './mounts.ts'
 import { IMAGE_LABEL, type StackFile } from './names.ts'
 import { NETWORK_REWRITES, toClusterNetworks } from './networks.ts'
 import { locate } from './places.ts'
@@ -364,8 +364,8 @@ const listUsedKeys = (services: Conversion['services'], kind: 'secrets' | 'confi
     .flatMap((container) => container[kind] ?? [])
     .map(({ source }) => source)
 
-function lacksContent({ directory, environment }: ComposeFile, payload: ComposePayload): boolean {
-  if (payload.file !== undefined) return directory.read(hostPath(payload.file, directory)) === undefined
+export function lacksContent({ directory, environment }: ComposeFile, payload: ComposePayload): boolean {
+  if (payload.file !== undefined) return directory.read(resolveFilePath(directory, payload.file)) === undefined
   if (payload.external) return true
   return payload.environment !== undefined && valueOf(environment, payload.environment) === undefined
 }

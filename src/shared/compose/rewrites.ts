@@ -71,8 +71,9 @@ const words =
   (key: 'command' | 'entrypoint'): Rewrite =>
   (service, name, { warn, running }) => {
     const text = service[key]
-    if (typeof text !== 'string' || !splitCommand(text).isCut) return undefined
-    const cutWords = splitCommand(text).words
+    if (typeof text !== 'string') return undefined
+    const { words: cutWords, isCut } = splitCommand(text, `services.${name}.${key}`)
+    if (!isCut) return undefined
     const { Command, Args } = running.get(name)?.container ?? {}
     const runsThem = isSame(cutWords, Command) || isSame(cutWords, Args)
     warn(`services.${name}.${key}`, 'no shell runs it, so ; & | < and > do not work; write sh -c "…"', runsThem)

@@ -3,7 +3,7 @@ import { resolvePath } from '../base/clean-path.ts'
 import { formatCommand } from '../syntax/shell.ts'
 import type { ServiceImage } from './builds.ts'
 import type { Conversion } from './conversion.ts'
-import { relative } from './files.ts'
+import { relative, resolveFilePath } from './files.ts'
 import { withDeploy } from './rewrites.ts'
 import type { ComposeService } from './schema.ts'
 import { parseLabels, tree } from './values.ts'
@@ -72,12 +72,14 @@ export function warnOfOwnProxy(
     const copied = [...dockerfile.matchAll(COPIED_FILE)].map(([, path = '']) =>
       resolvePath(upload?.path ?? workingDir, path),
     )
-    const mounted = volumes.flatMap(({ source }) => (source === undefined ? [] : resolvePath(workingDir, source)))
+    const mounted = volumes.flatMap(({ source }) =>
+      source === undefined ? [] : resolveFilePath(file.directory, source),
+    )
     const settings = [...copied, ...mounted].filter((path) => SETTINGS_FILE.test(path))
     const declaring = file.origins.filter(({ document }) => name in tree(document.tree['services']))
     const hasInlineSettings = command !== undefined || labels !== undefined || settings.length === 0
     const paths = [...settings, ...(hasInlineSettings ? declaring.flatMap(({ document }) => document.path ?? []) : [])]
-    const files = formatCommand(paths.map((path) => relative(workingDir, path))) || 'FILE'
+    const files = formatCommand([...new Set(paths)].map((path) => relative(workingDir, path))) || 'FILE'
     warn(
       `services.${name}`,
       `runs as the project's own proxy. To use the cluster's instead, which reads Traefik's labels on all nodes, let an admin run "essaim http import ${files}" and "essaim http enable", and then remove the service ${name}`,

@@ -72,8 +72,7 @@ function shortOrLong<T>(
 }
 
 /** An object that may be left empty, as in `volumes: { data: }`. */
-const emptyOr = <T>(shape: TypedShape<T>): TypedShape<T> =>
-  readBy(either('nothing or a map', nothing, shape), shape.read)
+const emptyOr = <T>(shape: TypedShape<T>): TypedShape<T> => readBy(either('a map', nothing, shape), shape.read)
 
 // ----------------------------------------------------------------------------------------------- deploy
 
@@ -481,12 +480,13 @@ export type ComposePayload = Parsed<typeof payload>
 export const FILE_KEYS = {
   version: scalar,
   name: text,
-  services: map(object(SERVICE_KEYS)),
-  jobs: map(object({ ...WORKLOAD_KEYS, triggers })),
+  // An entry may be empty, because another file has its keys.
+  services: map(emptyOr(object(SERVICE_KEYS))),
+  jobs: map(emptyOr(object({ ...WORKLOAD_KEYS, triggers }))),
   networks: map(emptyOr(network)),
   volumes: map(emptyOr(volume)),
-  secrets: map(payload),
-  configs: map(payload),
+  secrets: map(emptyOr(payload)),
+  configs: map(emptyOr(payload)),
   include: list(
     either(
       'a file or a map in the long syntax',

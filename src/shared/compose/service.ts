@@ -19,7 +19,7 @@ import { capabilities } from '../syntax/capabilities.ts'
 import { hostEntry } from '../syntax/entries.ts'
 import { taggedImage } from '../syntax/image-reference.ts'
 import { toHostIp } from '../syntax/ports.ts'
-import { splitWords } from '../syntax/words.ts'
+import { toWords } from './commands.ts'
 import { toMode, toPlacement, toResources, toRestartPolicy, toUpdateConfig } from './deploy.ts'
 import { errorAt } from './errors.ts'
 import { toMounts, type MountContext } from './mounts.ts'
@@ -81,12 +81,12 @@ function toContainerSpec(
   const configs = service.configs && resolveFiles(place, 'config', service.configs, context.configs)
   return given({
     Image: taggedImage(image),
-    Command: toWords(service.entrypoint),
-    Args: toWords(service.command),
+    Command: toWords(service.entrypoint, `${place}.entrypoint`),
+    Args: toWords(service.command, `${place}.command`),
     Hostname: service.hostname,
     Hosts: service.extra_hosts?.map(hostEntry),
     DNSConfig: filled({ Nameservers: service.dns, Search: service.dns_search, Options: service.dns_opt }),
-    Healthcheck: toHealthConfig(place, service),
+    Healthcheck: toHealthConfig(service),
     Env: toEnvironment(place, service, context),
     Labels: { ...service.labels, [NAMESPACE_LABEL]: context.namespace },
     Dir: service.working_dir,
@@ -120,9 +120,6 @@ function toContainerSpec(
   })
 }
 
-const toWords = (command: ComposeService['command']): readonly string[] | undefined =>
-  typeof command === 'string' ? splitWords(command, 'command') : command
-
 function toDevices({ devices = [] }: ComposeService): ContainerSpec['Devices'] {
   if (devices.length === 0) return undefined
   return devices.map(({ source = '', target = source, permissions = 'rwm' }): ServiceDevice => ({
@@ -148,13 +145,10 @@ function toEnvironment(place: string, service: ComposeService, context: ServiceC
   return variables.size === 0 ? undefined : [...variables].map(([name, value]) => formatEntry(name, value)).sort()
 }
 
-function toHealthConfig(place: string, { healthcheck }: ComposeService): HealthConfig | undefined {
+function toHealthConfig({ healthcheck }: ComposeService): HealthConfig | undefined {
   if (healthcheck === undefined) return undefined
-  if (healthcheck.disable) {
-    if (healthcheck.test !== undefined)
-      throw errorAt(`${place}.healthcheck`, `${place}.healthcheck: test and disable can't be set at the same time`)
-    return { Test: ['NONE'] }
-  }
+  // The test may come from another file, or from `extends`.
+  if (healthcheck.disable) return { Test: ['NONE'] }
   return given({
     Test: healthcheck.test,
     Interval: healthcheck.interval,

@@ -2,6 +2,7 @@
 import { isDeviceName } from '../base/device-requests.ts'
 import { parseServicePort } from '../syntax/ports.ts'
 import { errorAt } from './errors.ts'
+import { WINDOWS_DRIVE } from './merge.ts'
 import { given } from './values.ts'
 
 /** One port. A range in the file becomes one of these for each of its ports. */
@@ -48,11 +49,13 @@ interface ShortVolume {
 
 /** Parses `name:/path[:flags]`, `./directory:/path[:flags]` or `/path`. */
 export function parseShortVolume(text: string): ShortVolume {
-  const [source = '', target, options = ''] = text.split(':')
+  const drive = WINDOWS_DRIVE.exec(text)?.[0] ?? ''
+  const [path = '', target, options = ''] = text.slice(drive.length).split(':')
+  const source = drive + path
   if (target === undefined) return { type: 'volume', target: text }
   const flags = options.split(',')
   const propagation = flags.find((flag) => /^r?(shared|slave|private)$/.test(flag))
-  const isPath = /^[./~]/.test(source)
+  const isPath = drive !== '' || /^[./~]/.test(source)
   return given({
     type: isPath ? 'bind' : 'volume',
     source,

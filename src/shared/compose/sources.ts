@@ -1,7 +1,7 @@
 /** The record of a release's Compose files. */
 import type { ReleaseSource } from '../api-types/releases.ts'
 import type { Conversion } from './conversion.ts'
-import { readDocument, type ComposeDocument } from './document.ts'
+import { readDocuments, type ComposeDocument } from './document.ts'
 import { isAbsolute } from './files.ts'
 import { isRecord } from './shapes.ts'
 import { parseList, parseText, tree } from './values.ts'
@@ -32,15 +32,21 @@ export function listNamedSources(sources: readonly ReleaseSource[]): readonly Re
   if (sources.some(({ Path }) => Path !== undefined)) return sources.filter(({ Path }) => Path !== undefined)
   if (sources.length <= 1) return sources
   // Below `SOURCE_PATHS_LEVEL`, nothing marks them. They end with the last file to which no other refers.
-  const references = sources.flatMap(listReferences).map((path) => `/${path.replace(/^(\.\.?\/)+/, '')}`)
+  const references = sources
+    .flatMap(parseSource)
+    .flatMap(listReferredFiles)
+    .map((path) => `/${path.replace(/^(\.\.?\/)+/, '')}`)
   const last = sources.findLastIndex(({ Name }) => !references.some((path) => `/${Name}`.endsWith(path)))
   return sources.slice(0, Math.max(last, 0) + 1)
 }
 
-/** Returns the paths under `include` and `extends`, as they were written. */
-function listReferences({ Text }: ReleaseSource): readonly string[] {
+function parseSource({ Text }: ReleaseSource): readonly ComposeDocument[] {
   const directory = { workingDir: '/', home: '/', read: () => undefined }
-  const { tree: content } = readDocument('-', { directory, environment: {}, stdin: Text, keepsTemplate: () => true })
+  return readDocuments('-', { directory, environment: {}, stdin: Text, keepsTemplate: () => true })
+}
+
+/** Returns the paths under `include` and `extends`, as they were written. */
+export function listReferredFiles({ tree: content }: ComposeDocument): readonly string[] {
   const includes: readonly unknown[] = Array.isArray(content['include']) ? content['include'] : []
   const services = Object.values(tree(content['services']))
   return [

@@ -4,10 +4,9 @@
  */
 import type { NetworkCreateRequest } from '../api-types/networks.ts'
 import type { Driver, ServiceSpec } from '../api-types/swarm.ts'
-import { readBytes } from './files.ts'
+import { readBytes, resolveFilePath } from './files.ts'
 import { valueOf } from './interpolate.ts'
 import type { ComposeFile } from './load.ts'
-import { hostPath } from './mounts.ts'
 import { selectEnabled } from './profiles.ts'
 import { errorAt } from './errors.ts'
 import type { ComposeNetwork, ComposePayload, ComposeProject, ComposeService, ServiceDependency } from './schema.ts'
@@ -181,7 +180,7 @@ export function readPayload(
     return toBase64(new TextEncoder().encode(found))
   }
   if (file === undefined) throw errorAt(place, `${place} needs one of file, content, environment or external`)
-  const path = hostPath(file, directory)
+  const path = resolveFilePath(directory, file)
   return mayBeMissing && directory.read(path) === undefined ? undefined : toBase64(readBytes(directory, path, place))
 }
 

@@ -3,10 +3,9 @@ import type { UntrackedSources } from '../api-types/releases.ts'
 import type { Upload } from './build-contexts.ts'
 import type { Conversion } from './conversion.ts'
 import { walkFiles } from './directory-files.ts'
-import { relative } from './files.ts'
+import { relative, resolveFilePath } from './files.ts'
 import { listNames, valueOf } from './interpolate.ts'
 import type { ComposeFile } from './load.ts'
-import { hostPath } from './mounts.ts'
 import { nameOf } from './names.ts'
 import { refuseStoredValue } from './stored-values.ts'
 
@@ -16,7 +15,9 @@ export function listPayloadPaths(
   kind: 'secrets' | 'configs',
 ): ReadonlyMap<string, string> {
   const payloads = [...project[kind]]
-  return new Map(payloads.flatMap(([key, { file }]) => (file === undefined ? [] : [[key, hostPath(file, directory)]])))
+  return new Map(
+    payloads.flatMap(([key, { file }]) => (file === undefined ? [] : [[key, resolveFilePath(directory, file)]])),
+  )
 }
 
 /** @param isLocal says whether the file at an absolute path is not in git */

@@ -9,9 +9,17 @@ import type { ComposeService } from './schema.ts'
 
 export function checkVolumes(conversion: Conversion, name: string, { volumes = [] }: ComposeService): void {
   for (const [index, { type, source, target, read_only: isReadOnly }] of volumes.entries()) {
+    if (type === 'bind') checkDrive(conversion, `services.${name}.volumes[${index}]`, source)
     if (type !== 'volume' || source === undefined) continue
     checkNamed(conversion, `services.${name}.volumes[${index}]`, source, isReadOnly === true ? `${target}:ro` : target)
   }
+}
+
+/** On Windows, a path with a drive is one of the project. Elsewhere it would be a directory with a strange name. */
+function checkDrive({ file, refuse }: Conversion, place: string, source = ''): void {
+  const [drive] = /^[a-z]:(?=[\\/])/i.exec(source) ?? []
+  if (drive === undefined || /^\/([a-z]|UNC):/i.test(file.directory.workingDir)) return
+  refuse(place, `${drive} is a drive of Windows; write the path from the Compose file, such as ./data`)
 }
 
 /** @param target the rest of the mount in the short syntax, such as `/config:ro` */

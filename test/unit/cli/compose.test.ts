@@ -464,6 +464,7 @@ describe('a second file overrides the first', () => {
       { logging: { driver: 'local' } },
     ],
     ['nothing takes nothing away', { image: 'a' }, { image: null }, { image: 'a' }],
+    ["null returns to the image's command", { command: 'a' }, { command: null }, { command: null }],
   ]
   for (const [what, base, over, expected] of CASES) test(what, () => assert.deepEqual(mergeTrees(base, over), expected))
 })
@@ -529,7 +530,7 @@ describe('an error is reported with its file, its place and what is allowed', ()
       /services\.web\.deploy\.replicas must be a number/,
     ],
     'a map for a list': ['services: { web: { image: x, ports: { a: b } } }', /services\.web\.ports must be a list/],
-    'no YAML': ['services: [', /yaml: .*f[\d.]+\.yml: /],
+    'no YAML': ['services: [', /f[\d.]+\.yml:1: Flow sequence/],
     'no map at all': ['- a', /top-level object must be a mapping/],
     'no image': ['services: { web: { user: me } }', /services\.web needs image or build/],
     'a network that nobody declares': [
@@ -579,10 +580,6 @@ describe('an error is reported with its file, its place and what is allowed', ()
     'replicas of one everywhere': [
       'services: { web: { image: x, deploy: { mode: global, replicas: 2 } } }',
       /services\.web\.deploy\.replicas can only be used with replicated/,
-    ],
-    'a health check both on and off': [
-      'services: { web: { image: x, healthcheck: { test: a, disable: true } } }',
-      /healthcheck: test and disable can't be set at the same time/,
     ],
     'a secret without its file': [
       'services: { web: { image: x } }\nsecrets: { t: { file: ./nosuch } }',
@@ -655,12 +652,7 @@ describe('extends and include', () => {
     assert.equal(Buffer.from(found.configs[0]?.data ?? '', 'base64').toString(), 'hello')
   })
 
-  test('extends and include refuse a duplicate name, a cycle and a missing service', () => {
-    const one = beside({
-      'stack.yml': 'include: [a.yml]\nservices: { web: { image: x } }\n',
-      'a.yml': 'services: { web: { image: y } }\n',
-    })
-    assert.throws(() => loaded(one, 'stack.yml'), /stack\.yml: services\.web conflicts with an imported resource/)
+  test('extends and include refuse a cycle and a missing service', () => {
     const circle = beside({ 'stack.yml': 'include: [a.yml]\n', 'a.yml': 'include: [stack.yml]\n' })
     assert.throws(() => loaded(circle, 'stack.yml'), /include cycle detected/)
     const self = beside({ 'stack.yml': 'services: { a: { extends: b }, b: { extends: a } }\n' })

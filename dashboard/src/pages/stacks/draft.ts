@@ -13,6 +13,7 @@ import {
 } from '../../../../src/shared/api-types/stack-variables.ts'
 import { invalidArgument, messageOf } from '../../../../src/shared/base/errors.ts'
 import { loadComposeFiles } from '../../../../src/shared/compose/load.ts'
+import { listDocuments } from '../../../../src/shared/compose/places.ts'
 import { toRelease, type ProjectRelease } from '../../../../src/shared/compose/release.ts'
 import { NOTHING_RUNS, toRunningStack, type RunningStack } from '../../../../src/shared/compose/running.ts'
 import { listNamedSources } from '../../../../src/shared/compose/sources.ts'
@@ -125,7 +126,7 @@ function convert(draft: Draft, { running, variables, keptEnvFiles, delegation, r
     delegation,
     stack,
   })
-  const unset = file.origins.flatMap(({ document }) => [...document.unset])
+  const unset = listDocuments(file.origins).flatMap((document) => [...document.unset])
   // In the project's directory, `.env` may have given it the password of the database.
   for (const [name, place] of running.specs.length > 0 ? unset : [])
     throw refuse(`${place}: the variable ${name} is not set; add it under “Variables”, or with essaim stack env set`)
@@ -216,10 +217,10 @@ export function findMistake(draft: Draft, basis: Basis): Mistake | undefined {
   } catch (error) {
     const whole = withoutDirectory(messageOf(error)).replace(/\ncompose\.yaml:[^]*/, '')
     // eslint-disable-next-line essaim/no-text-decisions -- the position in an error has a fixed format, as a compiler's
-    const [, before, within] = /^compose\.yaml:(\d+)|^yaml: compose\.yaml: .* at line (\d+)/.exec(whole) ?? []
+    const [, line] = /^compose\.yaml:(\d+)/.exec(whole) ?? []
     const message = whole
-      .replace(/^(yaml: )?compose\.yaml(:\d+)?: | at line \d+, column \d+:[^]*/g, '')
+      .replace(/^compose\.yaml(:\d+)?: /, '')
       .replace(/open (.*): no such file or directory/, 'the file $1 is missing; add it under “Files”')
-    return { message, line: (before ?? within) ? Number(before ?? within) : undefined }
+    return { message, line: line ? Number(line) : undefined }
   }
 }

@@ -4,14 +4,15 @@
  */
 import { DOT_ENV, findInherited, namesOf } from '../../api-types/stack-variables.ts'
 import type { VariableUsage } from '../../api-types/stack-variables.ts'
-import { resolvePath } from '../../base/clean-path.ts'
 import type { ReleaseEffect } from '../../risks/index.ts'
 import { parseEnvFile as parseRawEnvFile } from '../../syntax/entries.ts'
 import { listReferences, parseEnvLines, type EnvLine } from '../env-file.ts'
 import { errorAt } from '../errors.ts'
-import { readText } from '../files.ts'
+import { readText, resolveFilePath } from '../files.ts'
 import { escapeDollars, valueOf } from '../interpolate.ts'
+import { createSizeLimit, VALUE_BYTES } from '../limits.ts'
 import type { ComposeFile } from '../load.ts'
+import { getOrCreate } from '../maps.ts'
 import { parsePairs } from '../merge.ts'
 import type { RunningService } from '../running.ts'
 import { listContainers, type ComposeService, type EnvFileEntry } from '../schema.ts'
@@ -38,13 +39,13 @@ export const toFileName = ({ directory }: ComposeFile, path: string): string =>
 /** Returns the absolute paths of all files from which the project may take variables. */
 export function listEnvPaths({ project, directory, defaults }: ComposeFile): readonly string[] {
   const entries = listContainers(project.services).flatMap((service) => service.env_file ?? [])
-  const paths = entries.map(({ path }) => resolvePath(directory.workingDir, path))
+  const paths = entries.map(({ path }) => resolveFilePath(directory, path))
   return [...new Set([...defaults.keys(), ...paths])]
 }
 
 function readEnvFile(project: ComposeFile, place: string, entry: EnvFileEntry): EnvFile {
   const { directory, environment, keptEnvFiles } = project
-  const path = resolvePath(directory.workingDir, entry.path)
+  const path = resolveFilePath(directory, entry.path)
   const exists = directory.read(path) !== undefined
   const text = exists ? readText(directory, path) : ''
   const kept = exists ? undefined : findKeptLines(keptEnvFiles?.EnvFiles, directory.workingDir, path)
@@ -62,6 +63,9 @@ export class EnvFiles {
   readonly #project: ComposeFile
   /** The names to which the files of different services give different values. */
   readonly #ambiguous: ReadonlySet<string>
+  /** Many services may read the same file. */
+  readonly #files = new Map<string, EnvFile>()
+  readonly #size = createSizeLimit()
   readonly byService: ReadonlyMap<string, readonly EnvFile[]>
   /** Each file once. */
   readonly all: readonly EnvFile[]
@@ -91,7 +95,12 @@ export class EnvFiles {
   }
 
   #read(place: string, service: ComposeService): readonly EnvFile[] {
-    return (service.env_file ?? []).map((entry) => readEnvFile(this.#project, `${place}.env_file`, entry))
+    return (service.env_file ?? []).map((entry) => {
+      const read = (): EnvFile => readEnvFile(this.#project, `${place}.env_file`, entry)
+      const file = getOrCreate(this.#files, JSON.stringify(entry), read)
+      this.#size.spend(file.lines.length * VALUE_BYTES)
+      return file
+    })
   }
 
   /** A missing file has the names that it had in the running release, so that a colleague needs no copy. */
@@ -129,7 +138,8 @@ export class EnvFiles {
   /** Returns the variables of these files. @throws invalid-argument `compose-file` */
   merge(files: readonly EnvFile[], warn?: (text: string) => void): ReadonlyMap<string, string> {
     const filled = files.map((file) => this.fill(file))
-    return mergeEnvFiles(filled, (name) => valueOf(this.#project.environment, name), { warn })
+    const spend = (length: number): void => this.#size.spend(length)
+    return mergeEnvFiles(filled, (name) => valueOf(this.#project.environment, name), { warn, spend })
   }
 
   /**

@@ -6,12 +6,6 @@ import { expandLine, expandLines, type EnvLine, type Expansion, type Lookup } fr
 
 type Values = Readonly<Record<string, string>>
 
-/**
- * Splitting a line scans the rest of it after each quote that is not closed. So many steps cost as much as one expanded
- * character.
- */
-const SCANS_PER_CHARACTER = 100
-
 /** A value of null removes the image's variable. */
 export type ServiceEnvironment = ReadonlyMap<string, string | null>
 
@@ -80,10 +74,7 @@ export class Expander {
 
   expandCommand({ Field, Words, IsLine }: ServiceTemplates['Commands'][number]): readonly string[] {
     const words = Words.map((word) => this.expandText(Field, word))
-    if (!IsLine) return words
-    const line = words.join(' ')
-    this.#expansion.spend?.(line.length ** 2 / SCANS_PER_CHARACTER)
-    return splitCommand(line).words
+    return IsLine ? splitCommand(words.join(' '), Field).words : words
   }
 
   /** Leaves out the entries with a fixed value. */

@@ -13,10 +13,13 @@ import { listBuildSecrets } from '../build-options.ts'
 import { toClusterName } from '../cluster-name.ts'
 import type { Conversion } from '../conversion.ts'
 import { listReferences, type EnvLine } from '../env-file.ts'
+import { startsInHome } from '../files.ts'
 import { formatPlace, listNames, listRequiredNames, valueOf } from '../interpolate.ts'
 import type { ComposeFile, Variables } from '../load.ts'
 import { nameOf } from '../names.ts'
+import { listDocuments } from '../places.ts'
 import { listContainers, type TemplatedProject } from '../schema.ts'
+import { listReferredFiles } from '../sources.ts'
 import { toFileName, type EnvFile, type EnvFiles } from './env-files.ts'
 import { Expander, toGeneralVariables } from './expand.ts'
 import {
@@ -141,13 +144,20 @@ function recordSettings(recording: Recording, references: readonly Reference[]):
   const Sources = { ...selectSources(recording, Names, []), Usage, Stack: selectUsed(Usage, file.stackVariables) }
   const expander = new Expander(Sources)
   const paths = new Set(references.map(({ path }) => path))
-  const isReproduced = file.origins
-    .flatMap(({ document }) => document.templates)
+  const isReproduced = listDocuments(file.origins)
+    .flatMap(({ templates }) => templates)
     .filter(({ path }) => paths.has(path))
     .every(({ text, value }) => unlessInvalid(() => expander.expandText('', text)) === value)
   if (!isReproduced || references.some((reference) => isOfNamedService(file, reference))) return undefined
+  if (readsFromHome(file)) return undefined
   const required = references.filter(({ hasDefault }) => !hasDefault).map(({ name }) => name)
   return { Project: recordProject(recording), Names, Required: [...new Set(required)], Sources }
+}
+
+/** The record has no home directory, so its files would not find each other. */
+function readsFromHome({ origins, project }: ComposeFile): boolean {
+  const labelFiles = listContainers(project.services).flatMap((container) => container.label_file ?? [])
+  return [...listDocuments(origins).flatMap(listReferredFiles), ...labelFiles].some(startsInHome)
 }
 
 /** Returns true for a service behind a profile that only a command has enabled. The recorded files would omit it. */
@@ -157,11 +167,13 @@ function isOfNamedService({ project }: ComposeFile, { path: [kind, name] }: Refe
 
 function recordProject({ file, services }: Recording): RecordedProject {
   const toName = (path: string | undefined): string => (path === undefined ? '-' : toFileName(file, path))
-  const documents = file.origins.map(({ document: { path, text } }) => [path, text] as const)
+  const documents = listDocuments(file.origins).map(({ path, text }) => [path, text] as const)
   const labelFiles = [...services.values()].flatMap((service) => readLabelFiles(file, service))
   return {
     Folder: file.directory.workingDir,
-    Named: file.origins.filter(({ isNamed }) => isNamed).map(({ document }) => toName(document.path)),
+    Named: file.origins
+      .filter(({ isNamed, document }) => isNamed && document.index === 0)
+      .map(({ document }) => toName(document.path)),
     Files: Object.fromEntries([...documents, ...labelFiles].map(([path, text]) => [toName(path), text])),
   }
 }

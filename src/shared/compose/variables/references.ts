@@ -1,9 +1,10 @@
 /** Finds the places at which a project's Compose files refer to variables. */
-import { resolvePath } from '../../base/clean-path.ts'
 import { decodeText } from '../../syntax/text.ts'
 import { listReferences, type EnvLine } from '../env-file.ts'
+import { resolveFilePath } from '../files.ts'
 import { formatPlace, listNames, listRequiredNames, type Path } from '../interpolate.ts'
 import type { ComposeFile } from '../load.ts'
+import { listDocuments } from '../places.ts'
 import type { ComposePayload, ComposeProject, ComposeService } from '../schema.ts'
 
 export interface Reference {
@@ -52,7 +53,7 @@ export function readLabelFiles(
   service: ComposeService,
 ): readonly (readonly [string, string])[] {
   const written = [service, ...(service.pre_start ?? [])].flatMap((each) => each.label_file ?? [])
-  const paths = written.map((path) => resolvePath(directory.workingDir, path))
+  const paths = written.map((path) => resolveFilePath(directory, path))
   return paths.map((path) => [path, decodeText(directory.read(path) ?? new Uint8Array())])
 }
 
@@ -87,8 +88,7 @@ function findInService(file: ComposeFile, name: string, service: ComposeService)
 
 /** References under a top-level `x-` key count where an alias uses it. */
 export function findReferences(file: ComposeFile): readonly Reference[] {
-  const documents = new Set(file.origins.map(({ document }) => document))
-  const templates = [...documents]
+  const templates = listDocuments(file.origins)
     .flatMap((each) => each.templates)
     .filter(({ path }) => !String(path[0]).startsWith('x-'))
   const { services, secrets, configs } = file.project

@@ -10,7 +10,7 @@ import { failedPrecondition } from '../../base/errors.ts'
 import { formatPlace, listNames, type Environment } from '../interpolate.ts'
 import { toServicePath, withJobsApart } from '../job-section.ts'
 import { mergeComposeFiles, parseMergedFiles, type ComposeFile, type MergedFiles, type Variables } from '../load.ts'
-import { listed, withoutPath } from '../merge.ts'
+import { listed, withoutPaths } from '../merge.ts'
 import { locate } from '../places.ts'
 import { toRelease, type ProjectRelease } from '../release.ts'
 import type { RunningStack } from '../running.ts'
@@ -115,7 +115,7 @@ function toSettings(service: Tree, environment: Environment): Tree {
   // The service loses its commands here, so its steps must inherit them first.
   const { entrypoint, command, pre_start: steps } = service
   const inheriting = listed(steps).map((step) => given({ entrypoint, command, ...tree(step) }))
-  return given({ ...TEMPLATE_PATHS.reduce(withoutPath, service), build, pre_start: steps ? inheriting : undefined })
+  return given({ ...withoutPaths(service, TEMPLATE_PATHS), build, pre_start: steps ? inheriting : undefined })
 }
 
 /**
