@@ -45,6 +45,7 @@ export type StoreStep =
   /** Begins the next phase of the task's handover, or ends it. */
   | { readonly type: 'handover'; readonly taskId: string; readonly handover: Handover | undefined }
   | { readonly type: 'supervise'; readonly taskId: string; readonly rules: RestartRules }
+  | { readonly type: 'await-ports'; readonly taskId: string; readonly readyPorts: Task['readyPorts'] }
   /** Sets a state that only managers set: REJECTED or ORPHANED. */
   | {
       readonly type: 'declare'
@@ -74,6 +75,9 @@ const EXECUTORS: Executors = {
   },
   supervise(view, { taskId, rules }) {
     changeTask(view, taskId, (task) => ({ ...task, ...rules }))
+  },
+  'await-ports'(view, { taskId, readyPorts }) {
+    changeTask(view, taskId, (task) => ({ ...task, readyPorts }))
   },
   start(view, { taskId, state, awaitedSockets, nowMs }) {
     changeTask(view, taskId, (task) => {

@@ -1,18 +1,20 @@
 /**
  * Keeps `Task.supervision` up to date in tasks that already exist. It changes without a new task when a service gets
  * a route or another restart key, or while it is unverified. The loop does the same for `Task.earlier_database`,
- * because the first task of a slot creates its database only after it was assigned.
+ * because the first task of a slot creates its database only after it was assigned, and for `Task.ready_ports`, because
+ * the port of a route is a label of the service.
  */
 import { isDeepStrictEqual } from 'node:util'
-import type { Supervision, Task } from '../../../proto/gen/objects.ts'
+import { TaskState, type Supervision, type Task } from '../../../proto/gen/objects.ts'
 import { stackOf } from '../../shared/base/stack-labels.ts'
 import { listServices } from '../facts/stack-index.ts'
 import type { Change, LeaderLoop, ReadView } from '../store/index.ts'
 import { findStartStage } from '../task-rules/database-starts.ts'
 import { isTaskDirty } from '../task-rules/dirty.ts'
 import { findSupervision } from '../task-rules/supervision.ts'
-import { isDead, shouldRun } from '../task-rules/task-life.ts'
+import { isDead, shouldRun, stateOf } from '../task-rules/task-life.ts'
 import { createKeyedLoop } from './keyed-loop.ts'
+import { readyPortsOf } from './ready-ports.ts'
 import type { LoopComponents } from './service-loop.ts'
 import type { StoreStep } from './steps.ts'
 import { mayHaveRun } from '../../shared/service-spec/process.ts'
@@ -26,7 +28,7 @@ export function createSupervisionLoop(components: LoopComponents): LeaderLoop {
       for (const id of listConcerned(change)) mark(id)
       if (change.kind === 'task') for (const id of listPossibleClients(view, change as Change<'task'>)) mark(id)
     },
-    decide: (view, serviceId) => ({ steps: decideSupervision(view, serviceId) }),
+    decide: (view, serviceId) => ({ steps: [...decideSupervision(view, serviceId), ...decideReadyPorts(view, serviceId)] }),
   })
 }
 
@@ -67,6 +69,18 @@ function decideSupervision(view: ReadView, serviceId: string): readonly StoreSte
       if (isUpToDate || !isCurrent(task)) return []
       return [{ type: 'supervise', taskId: task.id, rules: { supervision, earlierDatabase } }]
     })
+}
+
+/** A task that has never served must not keep waiting for a port that the user has corrected. */
+function decideReadyPorts(view: ReadView, serviceId: string): readonly StoreStep[] {
+  const service = view.get('service', serviceId)
+  if (service?.behavesAsInCompose !== true) return []
+  const readyPorts = readyPortsOf(service)
+  return [...view.tasks({ serviceId })]
+    .filter((task) => shouldRun(task) && stateOf(task) < TaskState.RUNNING)
+    .filter((task) => task.readyPorts !== undefined && !isDeepStrictEqual(task.readyPorts.ports, readyPorts?.ports))
+    .filter((task) => !isTaskDirty(service, task, view.get('node', task.nodeId)))
+    .map(({ id }) => ({ type: 'await-ports', taskId: id, readyPorts }))
 }
 
 function isSame(stored: Supervision | undefined, desired: Supervision): boolean {

@@ -16,8 +16,11 @@ const toPauseMs = (waitedMs: number): number => Math.min(Math.max(waitedMs / 10,
 
 export interface PortWait {
   readonly clock: Clock
-  /** One open port is enough, because files often publish a port for a debugger or for HTTPS that nothing opens. */
-  readonly ports: readonly number[]
+  /**
+   * One open port is enough, because files often publish a port for a debugger or for HTTPS that nothing opens. The
+   * user may correct the ports during the wait, or remove them all.
+   */
+  ports(): readonly number[]
   /** Returns undefined once the container has ended. */
   listeners(): Promise<readonly TcpListener[] | undefined>
   /** Gets the reason of a long wait, whenever it changes. */
@@ -26,11 +29,12 @@ export interface PortWait {
 
 /** Returns false if the container has ended first. The wait has no timeout: a release has its own. */
 export async function untilListening(wait: PortWait, signal: AbortSignal): Promise<boolean> {
-  const { clock, ports } = wait
+  const { clock } = wait
   const beganMs = clock.monotonicMs()
   let told = ''
   for (let found = await wait.listeners(); found !== undefined; found = await wait.listeners()) {
-    if (found.some(({ port, isLoopback }) => !isLoopback && ports.includes(port))) return true
+    const ports = wait.ports()
+    if (ports.length === 0 || found.some(({ port, isLoopback }) => !isLoopback && ports.includes(port))) return true
     const waitedMs = clock.monotonicMs() - beganMs
     const reason = waitedMs < EXPLAIN_AFTER_MS ? '' : describeWait(ports, found)
     if (reason !== told) wait.explain((told = reason))

@@ -22,12 +22,27 @@ test('the kernel tells which ports listen, and which only on localhost', async (
   assert.deepEqual(await listTcpListeners(2 ** 30), [])
 })
 
+for (const corrected of [[3000], []])
+  test(`a task stops waiting when its ports are corrected to [${corrected.join()}]`, async () => {
+    const clock = new ManualClock()
+    let ports = [80]
+    let isReady = false
+    const listeners = async () => [{ port: 3000, isLoopback: false, inode: '' }]
+    const wait = { clock, ports: () => ports, listeners, explain: () => undefined }
+    void untilListening(wait, new AbortController().signal).then((result) => (isReady = result))
+    for (let step = 0; step < 10; step += 1) await clock.advance(1_000)
+    assert.equal(isReady, false)
+    ports = corrected
+    for (let step = 0; step < 2; step += 1) await clock.advance(1_000)
+    assert.equal(isReady, true)
+  })
+
 test('a task waits for one of its ports, and says what it finds instead', async () => {
   const clock = new ManualClock()
   const reasons: string[] = []
   let found: readonly TcpListener[] = []
   const waited = untilListening(
-    { clock, ports: [80, 443], listeners: async () => found, explain: (reason) => reasons.push(reason) },
+    { clock, ports: () => [80, 443], listeners: async () => found, explain: (reason) => reasons.push(reason) },
     new AbortController().signal,
   )
   for (const [port, isLoopback] of [

@@ -107,6 +107,7 @@ export function concernsAgent(before: Task, after: Task): boolean {
     before.needsConfirmation !== after.needsConfirmation ||
     !isDeepStrictEqual(before.supervision, after.supervision) ||
     !isDeepStrictEqual(before.earlierDatabase, after.earlierDatabase) ||
+    !isDeepStrictEqual(before.readyPorts, after.readyPorts) ||
     before.volumeIds.length !== after.volumeIds.length ||
     before.specVersion !== after.specVersion ||
     before.networks.length !== after.networks.length ||
