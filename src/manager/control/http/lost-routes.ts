@@ -1,10 +1,12 @@
 /** Finds the routes that the labels of a service ask for, and that the proxies would not have. */
 import { isDeepStrictEqual } from 'node:util'
-import type { Service } from '../../../../proto/gen/objects.ts'
+import { MountType, type Service } from '../../../../proto/gen/objects.ts'
 import { invalidArgument } from '../../../shared/base/errors.ts'
-import { linkRoutes, listRivals, routeLabels, sourcesOfServices } from '../../../shared/http-routes/index.ts'
-import type { Route, RouteSource } from '../../../shared/http-routes/index.ts'
-import { isOnHostNetwork } from '../../facts/service-state.ts'
+import { containsEssaimSocket, isDockerSocket } from '../../../shared/base/engine-sockets.ts'
+import { linkRoutes, listRivals, parseRoutes, routeLabels, sourcesOfServices } from '../../../shared/http-routes/index.ts'
+import type { Route, Router, RouteSource } from '../../../shared/http-routes/index.ts'
+import { nameOf } from '../../../shared/service-spec/lookups.ts'
+import { containerOf, isOnHostNetwork } from '../../facts/service-state.ts'
 import { hasRoutes, readableHttpServices } from '../../http-routes/http-services.ts'
 import type { ReadView } from '../../store/contract.ts'
 
@@ -34,13 +36,14 @@ export function linkOwnRoutes(view: ReadView, services: readonly Service[]): Own
 }
 
 export function listLostRoutes(view: ReadView, services: readonly Service[]): readonly LostRoute[] {
+  if (view.cluster()?.http?.enabled !== true) return listInvalidRules(view, services)
   const { own, routes } = linkOwnRoutes(view, services)
   return own.flatMap((source) => {
     const { routers, unreadable, exceededLimit } = source.declarations
     const limit = exceededLimit ?? routes.find((route) => route.source === source && route.exceedsLimit)?.problem
     const isOnHost = services.some((service) => service.id === source.id && isOnHostNetwork(service, view))
     const mistakes = [
-      ...unreadable.map(({ name, problem }) => problem || `the rule of the router ${name} matches nothing`),
+      ...unreadable.map(describeRule),
       ...(isOnHost && routers.length > 0 ? [`${ON_HOST_NETWORK}; remove the network mode, or the routing labels`] : []),
     ]
     return [
@@ -48,6 +51,24 @@ export function listLostRoutes(view: ReadView, services: readonly Service[]): re
       ...mistakes.map((reason) => ({ service: source.name, reason, exceedsLimit: false })),
     ]
   })
+}
+
+const describeRule = ({ name, problem }: Router): string => problem || `the rule of the router ${name} matches nothing`
+
+/** Without this check, a mistake would show only when somebody enables the HTTP ingress. */
+function listInvalidRules(view: ReadView, services: readonly Service[]): readonly LostRoute[] {
+  const invalid = services.flatMap((service) => {
+    // The port does not matter here.
+    const { unreadable } = parseRoutes(nameOf(service), service.spec?.annotations?.labels ?? {}, [1])
+    return unreadable.map((router) => ({ service: nameOf(service), reason: describeRule(router), exceedsLimit: false }))
+  })
+  return invalid.length > 0 && [...view.list('service')].some(mayReadLabels) ? [] : invalid
+}
+
+/** The user's own Traefik needs the socket, or a proxy that has it. It may understand other rules than the cluster. */
+function mayReadLabels({ spec }: Service): boolean {
+  const binds = (containerOf(spec)?.mounts ?? []).filter(({ type }) => type === MountType.BIND)
+  return binds.some(({ source }) => isDockerSocket(source) || containsEssaimSocket(source))
 }
 
 /**

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { HttpSettings } from '../../../../../proto/gen/objects.ts'
-import { ReleaseScene, type StackSketch } from '../../../../sim/release-scene.ts'
+import { ReleaseScene, toRequest, type StackSketch } from '../../../../sim/release-scene.ts'
 
 const REFUSAL = { code: 'lost-route' }
 const PORT = { 'traefik.http.services.web.loadbalancer.server.port': '80' }
@@ -19,10 +19,13 @@ function setIngress(scene: ReleaseScene, enabled: boolean): Promise<void> {
   })
 }
 
-test('a stack that already runs with an invalid rule can be deployed, but not with a second one', async () => {
+test('an invalid rule is refused, unless another proxy may read it, or the stack already runs with it', async () => {
   const scene = await ReleaseScene.start()
-  // Without the HTTP ingress, the labels may be for the user's own Traefik.
   await setIngress(scene, false)
+  await assert.rejects(scene.plan(toStack(INVALID)), { ...REFUSAL, message: /expected a value in backticks/ })
+  // The labels may be for the user's own Traefik.
+  const proxy = { name: 'proxy', services: { traefik: { directory: '/run/essaim.sock', onlyReads: true } } }
+  await scene.deploy({ ...toRequest(proxy), confirmed: [(await scene.plan(proxy)).Token!] })
   assert.equal((await scene.deploy(toStack(INVALID))).State, 'complete')
   await setIngress(scene, true)
   await scene.plan(toStack(INVALID, 'app:2'))
