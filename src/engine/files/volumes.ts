@@ -12,7 +12,7 @@ import type { SnapshotService } from '../../runtime/layers/contract.ts'
 import type { PlannedMount } from '../../runtime/spec/index.ts'
 import { RESOLVE_BENEATH, RESOLVE_NO_SYMLINKS } from '../../runtime/tree/index.ts'
 import type { Remapping } from '../../runtime/userns/index.ts'
-import type { VolumeService } from '../../runtime/volume/contract.ts'
+import type { VolumeDeclaration, VolumeService } from '../../runtime/volume/contract.ts'
 import type { Container } from '../container.ts'
 import type { MemoryFile } from '../contract.ts'
 import { requiresSource, type MountRequest } from '../create/mount-requests.ts'
@@ -210,10 +210,11 @@ export async function sourceOf(
     return await withMountedImage(snapshots, image, (directory) => partOf(directory, subpath ?? '.'))
   }
   if (mount.kind === 'bind' || name === undefined) return await hostSource(container, mount, context)
-  const device = volumes.inspect(name).Options?.['device']
+  const declared = findDeclaration(container, name)
+  const device = volumes.optionsFor(name, declared)?.['device']
   // The driver does not look at a block device, or at a volume that another container has mounted.
   if (hasGrantedMounts(container) && device?.startsWith('/')) await context.findHostSource(device, mount)
-  const path = await volumes.mount(name, container.id, (source) => context.findHostSource(source, mount))
+  const path = await volumes.mount(name, container.id, (source) => context.findHostSource(source, mount), declared)
   // A restore or a move may have replaced the volume since the container was created. Freezes and leases need this.
   volumes.refer(name, container.id)
   if (mount.rw && device?.startsWith('/')) noteWritable(container, device)
@@ -234,6 +235,12 @@ export async function sourceOf(
     })
   if (subpath !== undefined) return await partOf(place(path), subpath)
   return { source: place(path), isDirectory: true, unmapped: path }
+}
+
+function findDeclaration({ facts }: Container, name: string): VolumeDeclaration {
+  const mount = facts.hostConfig.Mounts?.find(({ Type, Source }) => Type === 'volume' && Source === name)
+  const { Labels, DriverConfig } = mount?.VolumeOptions ?? {}
+  return { ...(Labels && { Labels }), ...(DriverConfig?.Options && { DriverOpts: DriverConfig.Options }) }
 }
 
 /**

@@ -1,16 +1,18 @@
 /**
  * Compares the drivers in a service's mounts with the drivers of the existing volumes. A deployment changes only the
- * options of a replicated volume. Any other mismatch causes a warning or an error. Pure.
+ * options of a replicated volume or of a device. Any other mismatch causes a warning or an error. Pure.
  */
-import { MountType, type Driver, type Mount, type Service, type Volume } from '../../../proto/gen/objects.ts'
+import { MountType } from '../../../proto/gen/objects.ts'
+import type { Driver, Mount, Service, ServiceSpec, Volume } from '../../../proto/gen/objects.ts'
 import { failedPrecondition } from '../../shared/base/errors.ts'
+import { STACK_LABEL } from '../../shared/base/stack-labels.ts'
 import { containerOf } from '../facts/service-state.ts'
 import { volumeKeys, type ReadView } from '../store/index.ts'
 import { traitsOf } from './drivers.ts'
 import { toVolumeReference } from './find.ts'
 import { driverOfMount, expandFor, isVolumeOf, slotsClaiming, toUser } from './mounts.ts'
 
-export const listNamedMounts = (service: Service | undefined): readonly Mount[] =>
+export const listNamedMounts = (service: Pick<Service, 'spec'> | undefined): readonly Mount[] =>
   (containerOf(service?.spec)?.mounts ?? []).filter(({ type, source }) => type === MountType.VOLUME && source !== '')
 const toFlags = ({ options }: Driver): readonly string[] =>
   Object.entries(options).map(([key, value]) => `--opt ${key}=${value}`)
@@ -68,6 +70,25 @@ function compare(volume: Volume, reference: string, mount: Mount, before: Mount 
   throw failedPrecondition('volume-driver-differs', text, { facts: { field: 'TaskTemplate.ContainerSpec.Mounts' } })
 }
 
+/** The nodes give such a volume the options of each task's own mount. */
+function isDeviceOfStack(mount: Mount): boolean {
+  const driver = driverOfMount(mount)
+  return driver.name === 'local' && traitsOf(driver) === undefined && STACK_LABEL in (mount.volume?.labels ?? {})
+}
+
+/** Returns the names of the volumes that would lead to other files with the spec `next`. */
+export function listChangedDevices(service: Service, next: ServiceSpec): readonly string[] {
+  const locate = (mount: Mount): string => {
+    const { device = '', o = '' } = driverOfMount(mount).options
+    return `${/(?:^|,)addr=([^,]*)/.exec(o)?.[1] ?? ''} ${device}`
+  }
+  const later = listNamedMounts({ spec: next }).filter(isDeviceOfStack)
+  const changed = listNamedMounts(service)
+    .filter((mount) => isDeviceOfStack(mount) && driverOfMount(mount).options['type'] !== 'tmpfs')
+    .filter((mount) => later.some((each) => each.source === mount.source && locate(each) !== locate(mount)))
+  return [...new Set(changed.map(({ source }) => source))]
+}
+
 /**
  * Warns if the driver or the options of an untracked volume change. This is not an error: only the nodes know the
  * volumes of plugins and file servers, and the user may already have removed the old volume.
@@ -76,6 +97,7 @@ function warnOfUntracked(mount: Mount, before: Mount | undefined): readonly stri
   const old = before && driverOfMount(before)
   if (old === undefined || traitsOf(old) !== undefined || formatDriver(old) === formatDriver(driverOfMount(mount)))
     return []
+  if (before !== undefined && isDeviceOfStack(before) && isDeviceOfStack(mount)) return []
   return [
     `the driver or the options of volume ${mount.source} have changed, and its data does not follow; remove the old volume ` +
       `with "essaim volume rm ${mount.source}" on each node that has it, or take another name`,

@@ -70,6 +70,8 @@ export interface PruneOptions {
   onKept?(dataId: string): Promise<void>
 }
 
+export type VolumeDeclaration = Pick<VolumeCreateRequest, 'Labels' | 'DriverOpts'>
+
 export interface VolumeService {
   start(): Promise<void>
   /** Describes quarantined records and failed cleanups. */
@@ -86,8 +88,8 @@ export interface VolumeService {
   /** Returns the volume that `giveName` has made of this anonymous one. */
   findByFormerName(anonymous: string): Volume | undefined
   /**
-   * Creates a volume. Returns an existing volume of the same driver unchanged. A volume without a name is anonymous:
-   * its name is 64 hexadecimal digits, and it has the label `com.docker.volume.anonymous`.
+   * Creates a volume. Returns an existing volume of the same driver unchanged, unless stack-devices.ts applies. A volume
+   * without a name is anonymous: its name is 64 hexadecimal digits, and it has the label `com.docker.volume.anonymous`.
    *
    * @param referrer container that refers to the volume immediately, so that it cannot be removed in between
    * @throws invalid-argument `bad-volume-name`, `bad-volume-option`; conflict `volume-options-differ`; not-found
@@ -145,9 +147,12 @@ export interface VolumeService {
    * its first container starts.
    *
    * @param findSource checks the host directory of a volume with `o=bind`
-   * @throws failed-precondition `volume-mount-failed`, `volume-locked`
+   * @param declared what the container's mount says about the volume; see stack-devices.ts
+   * @throws failed-precondition `volume-mount-failed`, `volume-locked`; conflict `volume-options-differ`
    */
-  mount(name: string, containerId: string, findSource?: FindSource): Promise<string>
+  mount(name: string, containerId: string, findSource?: FindSource, declared?: VolumeDeclaration): Promise<string>
+  /** Returns the options that `mount` will use. @throws not-found `no-such-volume` */
+  optionsFor(name: string, declared: VolumeDeclaration): Volume['Options']
   /** Ends a container's use of the volume. Unmounts it when no other container uses it. */
   unmount(name: string, containerId: string): Promise<void>
 

@@ -121,6 +121,51 @@ test('a bind volume shows its directory, and reports a missing one', async () =>
   )
 })
 
+const OF_SHOP = { 'com.docker.stack.namespace': 'shop' }
+const toBind = (name: string) => ({
+  Name: 'shop_files',
+  Labels: OF_SHOP,
+  DriverOpts: { type: 'none', device: join(directory, name), o: 'bind' },
+})
+
+test("each container of a stack gets the device that it names, unless that would change another's", async () => {
+  for (const name of ['old', 'new']) {
+    mkdirSync(join(directory, name))
+    writeFileSync(join(directory, name, 'file'), name)
+  }
+  const read = async (container: string, device: string): Promise<string> =>
+    readFileSync(join(await volumes.mount('shop_files', container, undefined, toBind(device)), 'file'), 'utf8')
+  await volumes.create(toBind('missing'), 'c1')
+  await assert.rejects(read('c1', 'missing'), { code: 'volume-mount-failed' })
+  await volumes.create(toBind('old'), 'c2')
+  assert.equal(await read('c2', 'old'), 'old')
+  await volumes.create(toBind('new'), 'c3')
+  await assert.rejects(read('c3', 'new'), { code: 'volume-options-differ' })
+  await volumes.unmount('shop_files', 'c2')
+  assert.equal(await read('c3', 'new'), 'new')
+  await volumes.unmount('shop_files', 'c3')
+  assert.equal(await read('c2', 'old'), 'old')
+  await volumes.unmount('shop_files', 'c2')
+  for (const Labels of [{}, { 'com.docker.stack.namespace': 'bank' }])
+    await assert.rejects(volumes.create({ ...toBind('new'), Labels }, 'c4'), { code: 'volume-options-differ' })
+})
+
+test("a stack's volume loses its device only if that was never mounted", async () => {
+  const plain = { Name: 'shop_files', Labels: OF_SHOP }
+  await volumes.create(toBind('missing'), 'c1')
+  volumes = await open()
+  assert.equal((await volumes.create(plain)).Options, null)
+  await volumes.remove('shop_files', { force: false })
+
+  mkdirSync(join(directory, 'host'))
+  await volumes.create(toBind('host'), 'c2')
+  await volumes.mount('shop_files', 'c2')
+  await volumes.unmount('shop_files', 'c2')
+  await volumes.stop()
+  volumes = await open()
+  assert.deepEqual((await volumes.create(plain)).Options, toBind('host').DriverOpts)
+})
+
 test('removing a mounted bind volume leaves the directory behind it alone', async () => {
   mkdirSync(join(directory, 'precious'))
   writeFileSync(join(directory, 'precious/file'), 'alive')

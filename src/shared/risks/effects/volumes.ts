@@ -11,6 +11,8 @@ export interface DataSeparation {
   readonly hiddenPaths: readonly string[]
   /** A host directory whose node the service may leave. */
   readonly leftDirectory: { readonly node: string; readonly source: string } | undefined
+  /** The volumes that get another `device` or file server. */
+  readonly changedDevices: readonly string[]
   readonly remedy: SeparationRemedy | undefined
 }
 
@@ -21,9 +23,11 @@ export type SeparationRemedy =
   | { readonly action: 'name-volume'; readonly newVolume: string; readonly oldVolume: string }
 
 function describeSeparation(separation: DataSeparation): string {
-  const { service, databaseLoss, leftMounts, hiddenPaths, leftDirectory, remedy } = separation
+  const { service, databaseLoss, leftMounts, hiddenPaths, leftDirectory, changedDevices, remedy } = separation
   const losses: string[] = []
   if (databaseLoss !== undefined) losses.push(`the database ${service} ${databaseLoss}`)
+  if (changedDevices.length > 0)
+    losses.push(`${service} would get another device for ${changedDevices.join(', ')}, and the files do not follow`)
   if (leftMounts.length > 0) {
     const files = leftMounts.map(({ source, target }) => `the files of ${source} in ${target}`)
     losses.push(`${service} would no longer have ${files.join(', ')}`)

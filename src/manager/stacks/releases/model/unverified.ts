@@ -77,6 +77,10 @@ export function findWorkingSpec(view: ReadView, stack: string, service: Service)
   return entry && specLeftBy(release, entry)
 }
 
+/** Returns false for a service that only failed or interrupted releases have written. */
+export const hasEverWorked = (view: ReadView, stack: string, service: Service): boolean =>
+  findWorkingSpec(view, stack, service) !== undefined
+
 export function markUnverified(view: WriteView, serviceId: string, { wasInterrupted = false } = {}): void {
   const service = view.get('service', serviceId)
   if (service === undefined) return

@@ -17,6 +17,8 @@ import {
   listPlaces,
 } from '../../../volumes/index.ts'
 import { listHiddenDirectories, type IsEmpty } from '../../../volumes/index.ts'
+import { listChangedDevices } from '../../../volumes/mount-drivers.ts'
+import { trackedMounts } from '../../../volumes/mounts.ts'
 import {
   compareImages,
   formatImage,
@@ -28,6 +30,7 @@ import {
 import type { Draft } from './draft.ts'
 import { listReleases } from '../model/records.ts'
 import { runsOnce, sharesData } from '../model/specs.ts'
+import { hasEverWorked } from '../model/unverified.ts'
 import { planUpgrade } from './upgrades.ts'
 
 /** The request, and the stack's services before the planner changed the draft. */
@@ -121,18 +124,23 @@ function askAboutSeparation(
   old: Service,
   change: Change,
 ): 'place' | 'other-mounts' | undefined {
-  const { view } = draft.writer
+  const { view, stack } = draft.writer
   const { name, spec } = change
   const isEmpty: IsEmpty = (nodeId, source) =>
     facts.emptyData.some((each) => each.nodeId === nodeId && each.sources.includes(source))
   const loss = change.isUpgrade ? undefined : describeLostDatabase(view, old, spec)
   // Without `--older-databases`, a rollback changes a database's files only by restoring them.
   if (loss !== undefined && draft.isRollback && !changesDatabases(facts)) return undefined
-  const leftMounts = listLeftMounts(view, old, spec, isEmpty)
+  // No node looks into a device. It counts as filled once the service has worked with it; until then it may be a mistake.
+  const hasWorked = hasEverWorked(view, stack, old)
+  const isInspected = (mount: Mount): boolean =>
+    mount.type !== MountType.VOLUME || trackedMounts(old.spec?.task).includes(mount)
+  const leftMounts = listLeftMounts(view, old, spec, isEmpty).filter((mount) => hasWorked || isInspected(mount))
+  const changedDevices = hasWorked ? listChangedDevices(old, spec) : []
   const hiddenPaths = listHiddenDirectories(view, old, spec, isEmpty)
   const directory = findLeftDirectory(view, old, spec, isEmpty)
   const leavesPlace = loss !== undefined || directory !== undefined
-  if (!leavesPlace && leftMounts.length === 0 && hiddenPaths.length === 0) return undefined
+  if (!leavesPlace && [leftMounts, hiddenPaths, changedDevices].every(({ length }) => length === 0)) return undefined
 
   const needsUpgrade = loss !== undefined && mayBeUpgrade(view, old, spec)
   const remedy = needsUpgrade ? UPGRADE_REMEDY : findVolumeRemedy(old, spec)
@@ -142,6 +150,7 @@ function askAboutSeparation(
     databaseLoss: loss,
     leftMounts,
     hiddenPaths,
+    changedDevices,
     leftDirectory: directory && { node: hostnameOf(view, directory.nodeId), source: directory.source },
     // A rollback reads no file that the user could correct.
     remedy: draft.isRollback ? undefined : remedy,
