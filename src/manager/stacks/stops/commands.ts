@@ -92,7 +92,7 @@ export function planCommand(
  * A task with Swarm's meaning ends with its process, and takes its anonymous volumes with it.
  * @throws failed-precondition `anonymous-data`
  */
-function requireLastingData(view: ReadView, service: Service): void {
+export function requireLastingData(view: ReadView, service: Service): void {
   const keepsContainers = listLiveTasks(view, service).every(canHalt)
   if (keepsContainers || service.spec === undefined) return
   const paths = listAdoptablePaths(view, service, service.spec)

@@ -66,8 +66,16 @@ export function actorOf({ view, deployerId, stack }: Writer, images: readonly st
  * Returns whether a replicated service turns into a job. Earlier versions and other clients deploy a migration as a
  * service that is never restarted.
  */
-export function becomesJob(before: ServiceSpec | undefined, spec: ServiceSpec): boolean {
+function becomesJob(before: ServiceSpec | undefined, spec: ServiceSpec): boolean {
   return before?.mode?.mode?.$case === 'replicated' && runsOnce(spec)
+}
+
+export const changesMode = (before: ServiceSpec | undefined, spec: ServiceSpec | undefined): boolean =>
+  before?.mode?.mode?.$case !== spec?.mode?.mode?.$case
+
+/** Another mode needs a new service. That is safe if no rollback would return to the present one. */
+function mayChangeMode({ spec: before, unverified, stop }: Service, spec: ServiceSpec): boolean {
+  return becomesJob(before, spec) || unverified?.wasInterrupted === false || stop?.isDown === true
 }
 
 /** Returns the `forceUpdate` of a service's new spec. A higher number than the current one replaces its tasks. */
@@ -96,9 +104,9 @@ export function deployService(
   const sent = withOwnersLogin(writer, entry.spec, entry.preStartOf)
   const spec = actor.claimService(sent, found?.id)
   validateServiceSpec(spec)
-  if (found && becomesJob(found.spec, spec)) removeService(actor.view, found.id)
+  if (found && changesMode(found.spec, spec) && mayChangeMode(found, spec)) removeService(actor.view, found.id)
   const current = found && view.get('service', found.id)
-  if (current && current.spec?.mode?.mode?.$case !== spec.mode?.mode?.$case) {
+  if (current && changesMode(current.spec, spec)) {
     const advice = `remove the service first with "essaim service rm ${entry.name}"; its volumes stay`
     throw notImplemented('mode-change', `service mode change is not allowed; ${advice}`, { facts: { field: 'Mode' } })
   }

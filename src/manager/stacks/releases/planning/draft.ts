@@ -13,7 +13,7 @@ import { actorOf, type Writer } from '../model/writes.ts'
 import { wasLeftover, type Leftover } from './mentioned.ts'
 
 /**
- * A write that restarts no task, such as creating a secret. It is made when the release is stored.
+ * A write that needs no step, such as creating a secret. It is made when the release is stored.
  * @param whole the store without the user's restrictions, for objects that only the leader writes
  */
 export type Preparation = (actor: Actor, whole: WriteView) => void
@@ -32,6 +32,8 @@ export class Draft {
   dataFrom = ''
   /** The services that the release leaves unchanged. The user needs no permission to deploy their specs. */
   readonly untouched = new Set<string>()
+  /** The running services that the release takes down, so that it can replace their network. */
+  readonly takenDown = new Set<string>()
   /** True if the user has chosen some services of the Compose files. */
   isPartial = false
   /** The services that the Compose files have, but the request does not. They stay exactly as they are. */
@@ -69,7 +71,12 @@ export class Draft {
    * @throws the errors of `preparation` and `actorOf`
    */
   prepare(subject: string, preparation: Preparation): void {
-    naming(subject, () => preparation(actorOf(this.writer), this.writer.view))
+    naming(subject, () => this.prepareAll(preparation))
+  }
+
+  /** As `prepare`, for a write of several objects. It names them in its errors itself. */
+  prepareAll(preparation: Preparation): void {
+    preparation(actorOf(this.writer), this.writer.view)
     this.preparations.push(preparation)
   }
 

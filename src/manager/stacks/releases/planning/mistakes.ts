@@ -10,7 +10,7 @@ import { listServices } from '../../../facts/stack-index.ts'
 import type { ReadView } from '../../../store/index.ts'
 import type { Draft } from './draft.ts'
 import { contentOf, hasTakenEffect, isPreparatory, isWrite, listReleases } from '../model/records.ts'
-import { hasLiveChanges } from '../model/unverified.ts'
+import { hasEverWorked, hasLiveChanges } from '../model/unverified.ts'
 import { readRecord } from '../model/variable-record.ts'
 
 /**
@@ -29,9 +29,11 @@ export function askAboutMistakes(
   if (desired.sources.length > 0) askAboutFirstDeployment(draft, existing)
   const before = existing.flatMap(listRoutes)
   const after = listServices(view, stack).flatMap(listRoutes)
-  askAboutDomains(draft, before, after)
+  // The other services have no visitors to lose, and their wrong domain or port may be what the user corrects.
+  const proven = existing.filter((service) => hasEverWorked(view, stack, service))
+  askAboutDomains(draft, proven.flatMap(listRoutes), after)
   askAboutOldServices(draft, desired, before, after)
-  for (const service of existing) askAboutPorts(draft, service, openPorts)
+  for (const service of proven) askAboutPorts(draft, service, openPorts)
 }
 
 /**

@@ -36,7 +36,7 @@ import { planSlotVolumes } from './slot-volumes.ts'
 import { findService, isSameVersion, listReleases, newStep, releaseId } from '../model/records.ts'
 import { isScheduled, listFieldChanges, replicasOf, runsOnce } from '../model/specs.ts'
 import { findWorkingSpec, readEarlierState } from '../model/unverified.ts'
-import { becomesJob, deployService, dropService, keepFinished, readTraits, chooseForceUpdate } from '../model/writes.ts'
+import { changesMode, deployService, dropService, keepFinished, readTraits, chooseForceUpdate } from '../model/writes.ts'
 import { planOrder, sortServices, type DesiredService, type Movers, type ServiceOrder } from './service-order.ts'
 import { checkPlacement, listIgnoredPasswords, warnOfFailures } from './service-effects.ts'
 import { toOmittedEntry } from './partial.ts'
@@ -289,8 +289,9 @@ function toOutcome(draft: Draft, entry: DesiredService, current: Service | undef
 }
 
 /** Says why tasks are replaced, if that does not follow from the changed fields. */
-function describeReason(draft: Draft, { spec, isRecreated, followsRestart }: ReleaseService, current: Service): string {
+function describeReason(draft: Draft, { name, spec, isRecreated, followsRestart }: ReleaseService, current: Service): string {
   const { view, stack } = draft.writer
+  if (draft.takenDown.has(name)) return ', because its network is replaced'
   if (current.stop?.isDown === true) return ', because it was down'
   if (isRecreated === true)
     return hasDisplacedSeeds(view, stack, spec)
@@ -324,7 +325,8 @@ function findImpact(draft: Draft, entry: DesiredService, current: Service, next:
   const needsNewTasks =
     !isSameTask(beforeWithNewPlacement, desired) || !isSameEndpoint(current.spec?.endpoint, next.spec?.endpoint)
 
-  if (next.spec && becomesJob(current.spec, next.spec)) return replacing('replaces the service by a job')
+  if (changesMode(current.spec, next.spec))
+    return replacing(`replaces the service by ${runsOnce(next.spec) ? 'a job' : 'one with the new mode'}`)
   if (runsOnce(next.spec)) return needsNewTasks ? replacing('runs the job again') : keeping('runs the job again')
   if (isScheduled(next)) return keeping(current.stop ? 'resumes its schedule' : 'applies from its next run')
   if (staysFinished(next)) return keeping(entry.startsEnded === true ? STARTS_ENDED : STAYS_FINISHED)
