@@ -4,6 +4,7 @@ import { dirname, join } from 'node:path'
 import assert from 'node:assert/strict'
 import { stringify } from 'yaml'
 import { runCommand } from '../cluster.ts'
+import { DEVICE_PATH, findVariant } from './corrections.ts'
 import {
   STORAGE_PATHS,
   type Edit,
@@ -96,6 +97,12 @@ export class Checkout {
       await this.#git(`git rm --cached --ignore-unmatch config/*/settings && echo settings >>.gitignore && ${COMMIT}`)
   }
 
+  /** Writes a version of the file of a project that has a correction. */
+  async writeVersion(version: 'wrong' | 'right'): Promise<void> {
+    this.#write('compose.yaml', stringify(this.#toComposeFile(false, version)))
+    await this.#git(COMMIT)
+  }
+
   /** Returns the directory of a fresh clone. It has no untracked files, unless the colleague edits the env files. */
   async clone(edit: Edit): Promise<string> {
     const clone = join(dirname(this.directory), 'colleague', this.#project.name)
@@ -147,10 +154,15 @@ export class Checkout {
     assert.equal(status, 0, stderr)
   }
 
-  #toComposeFile(isBroken: boolean): object {
+  #toComposeFile(isBroken: boolean, version: 'wrong' | 'right' = 'right'): object {
     const { servers, oneShots } = this.#project
+    const { web, network, volume } = findVariant(this.#project, version)
+    const toKeys = (server: Server): object =>
+      server === servers[0]
+        ? { ...this.#toServer(server, volume ? [`device:${DEVICE_PATH}`] : []), ...web }
+        : this.#toServer(server, [])
     const services = [
-      ...servers.map((server) => [server.name, this.#toServer(server)] as const),
+      ...servers.map((server) => [server.name, toKeys(server)] as const),
       ...oneShots.map((name) => [name, this.#toOneShot(name)] as const),
       ...(isBroken ? [[BROKEN_SERVICE, this.#toBrokenService()] as const] : []),
     ]
@@ -158,10 +170,11 @@ export class Checkout {
       ...(storage.includes('named volume') ? [`${name}-data`] : []),
       ...(storage.includes('shared volume') ? ['shared'] : []),
     ])
-    return { services: Object.fromEntries(services), volumes: Object.fromEntries(volumes.map((name) => [name, {}])) }
+    return {
+ services: Object.fromEntries(services), volumes: { ...Object.fromEntries(volumes.map((name) => [name, {}])), device: volume }, networks: network && { default: network } }
   }
 
-  #toServer(server: Server): object {
+  #toServer(server: Server, moreMounts: readonly string[]): object {
     const { name, health, variable } = server
     const project = this.#project
     const isFirst = server === project.servers[0]
@@ -188,7 +201,7 @@ export class Checkout {
       },
       env_file: variable === 'env_file' ? 'app.env' : undefined,
       healthcheck: health === 'none' ? undefined : healthcheck,
-      volumes: server.storage.flatMap((each) => MOUNTS[each](STORAGE_PATHS[each], name, project.name)),
+      volumes: [...server.storage.flatMap((each) => MOUNTS[each](STORAGE_PATHS[each], name, project.name)), ...moreMounts],
     }
   }
 

@@ -3,7 +3,8 @@ import assert from 'node:assert/strict'
 import { setTimeout as delay } from 'node:timers/promises'
 import { eventually, type TestCluster } from '../cluster.ts'
 import { Checkout, listPaths } from './checkout.ts'
-import { hasData, LAYER_PATH, WORKER, type Project, type Server, type Step } from './generate.ts'
+import { DEVICE_PATH, SUBNET_PATTERN } from './corrections.ts'
+import { hasData, STORAGE_PATHS, LAYER_PATH, WORKER, type Project, type Server, type Step } from './generate.ts'
 import type { StopStep, WorkerExit } from './generate.ts'
 import type { Internet } from './internet.ts'
 import type { Mishap } from './mishaps.ts'
@@ -20,6 +21,9 @@ export type View = Readonly<Record<string, Facts>>
 const SETTLE_TIMEOUT_MS = 180_000
 /** Longer than a cluster would need to restart or replace a container. */
 const STOPPED_MS = 4_000
+
+/** Is written between a mistake and its correction. */
+const EARLY_FILE = `${STORAGE_PATHS['named volume']}/early`
 
 const quote = (text: string): string => `'${text.replaceAll("'", `'\\''`)}'`
 const listAllPaths = ({ storage }: Server): readonly string[] => [LAYER_PATH, ...storage.flatMap(listPaths)]
@@ -54,7 +58,7 @@ export class Deployment {
     switch (step.kind) {
       case 'first deployment':
         await this.#checkout.create(step.fails === true)
-        return this.#deploy(directory, step)
+        return project.correction === undefined ? this.#deploy(directory, step) : this.#deployAfterMistake()
       case 'edit':
         await this.#checkout.edit(step.what)
         // With Compose, production is a checkout, into which the colleague's commits are pulled.
@@ -111,6 +115,18 @@ export class Deployment {
     const earlier = killedAt === undefined ? [] : await this.#side.killUp(this.#project, directory, killedAt)
     const questions = await this.#side.deploy(this.#project, directory, fails)
     this.#questions = [...new Set([...earlier, ...questions])]
+  }
+
+  async #deployAfterMistake(): Promise<void> {
+    const project = this.#project
+    await this.#checkout.writeVersion('wrong')
+    const withData = await this.#side.deployMistake(project, this.#checkout.directory, EARLY_FILE)
+    await this.#checkout.writeVersion('right')
+    await this.#deploy()
+    for (const server of withData) {
+      const output = await this.#waitFor(server, () => this.#run(server, `cat ${EARLY_FILE}; rm ${EARLY_FILE}`))
+      assert.equal(output, 'early', `the data of ${server}`)
+    }
   }
 
   /** A removed stack forgets that its seed has finished, and would retry it as any new service that crashes. */
@@ -212,6 +228,8 @@ export class Deployment {
       'echo "image=$IMAGE_VERSION"',
       'echo "code=$(cat /code 2>/dev/null)"',
       'echo "user=$(id -u)"',
+      `echo "device=$(cat ${DEVICE_PATH}/from-host 2>/dev/null)"`,
+      `echo "subnet=$(busybox ip -o address | grep -o '${SUBNET_PATTERN}' | head -n 1)"`,
       `for file in $(find ${listAllPaths(server).join(' ')} -name .essaim -prune -o -type f -print); do echo "$file=$(cat $file)"; done`,
       ...names.flatMap((name) => [`reply=$(${toRequest(name, 'echo $SERVICE')})`, `echo "name ${name}=$reply"`]),
       'echo complete=yes',

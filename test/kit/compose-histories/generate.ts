@@ -1,6 +1,7 @@
 /** Generates Compose projects, and what their users and machines do to them. The seed determines everything. */
 import { UNTRACKED_CHOICES, type UntrackedChoice } from '../../../src/shared/api-types/seeds.ts'
 import { seededRandom, type Random } from '../../../src/shared/base/random.ts'
+import type { Correction } from './corrections.ts'
 import type { Mishap } from './mishaps.ts'
 
 /** The kinds of storage that a server can have, each with its path in the container. */
@@ -62,6 +63,8 @@ export interface Project {
   readonly oneShots: readonly OneShot[]
   /** The restart policy of `BROKEN_SERVICE`, while the project has it. */
   readonly brokenRestart?: Server['restart']
+  /** The mistake in the first version of its file. */
+  readonly correction?: Correction
   /** The user's answer when Essaim asks about untracked files. */
   readonly untracked: UntrackedChoice
 }

@@ -78,7 +78,8 @@ class History {
     const [compose, essaim] = await Promise.all([carryOutAndLook(this.#compose), carryOutAndLook(this.#essaim)])
     const before = this.#differences
     // On either side, a one-shot service runs twice only if it had ended when the client was killed.
-    const isComparable = ({ fact }: Difference): boolean => fact !== 'runs' || !('killedAt' in step)
+    const mayRunTwice = 'killedAt' in step || this.#project.correction !== undefined
+    const isComparable = ({ fact }: Difference): boolean => fact !== 'runs' || !mayRunTwice
     this.#differences = compareViews(compose, essaim).filter(isComparable)
     const hasReplacedTasks = Object.values(essaim).some(({ restarted }) => restarted === 'true')
     return keepNew(this.#differences, before).flatMap((difference) => {

@@ -1,7 +1,7 @@
 /** What a user and a machine do, once with Compose on dockerd and once with Essaim. */
 import assert from 'node:assert/strict'
-import { mkdirSync } from 'node:fs'
-import { join } from 'node:path'
+import { existsSync, mkdirSync, writeFileSync } from 'node:fs'
+import { basename, join } from 'node:path'
 import type { Host } from '../../../deploy/hosts/index.ts'
 import type { NodeObject, TaskObject } from '../../../src/cli/swarm-types.ts'
 import { eventually, PRODUCT, runCommand, type CommandResult, type TestCluster, type TestHost } from '../cluster.ts'
@@ -31,6 +31,11 @@ export interface Side {
   deploy(project: Project, directory: string, fails?: boolean): Promise<readonly string[]>
   /** Runs `up`, and kills it while it works. Returns the questions, as `deploy` does. */
   killUp(project: Project, directory: string, moment: KillMoment): Promise<readonly string[]>
+  /**
+   * Deploys a file with a mistake, until that fails or is interrupted. Then writes `early` to a file of a named volume.
+   * @returns the servers that have the file
+   */
+  deployMistake(project: Project, directory: string, file: string): Promise<readonly string[]>
   down(directory: string): Promise<void>
   remove(project: Project, directory: string): Promise<void>
   /** Runs a command on the whole project, or on the container of its first server. */
@@ -70,6 +75,7 @@ function assertSuccess({ status, stdout, stderr }: CommandResult): void {
 async function mountOwnDisk(host: Host): Promise<void> {
   const disk = join(host.stateDir, 'mnt')
   mkdirSync(disk, { recursive: true })
+  writeFileSync(join(disk, 'from-host'), 'host')
   await host.run(['mount', '--bind', disk, '/mnt'])
 }
 
@@ -105,6 +111,11 @@ export class ComposeSide implements Side {
   /** Compose has no watch. It prints this text between the creation of the containers and their start. */
   async killUp(_project: Project, directory: string): Promise<readonly string[]> {
     assertSuccess(await runIn(directory, killAt('Attaching to', [COMPOSE, 'up', '--build']), this.#environment))
+    return []
+  }
+
+  /** Compose stands for a fresh machine. */
+  async deployMistake(): Promise<readonly string[]> {
     return []
   }
 
@@ -217,6 +228,29 @@ export class EssaimSide implements Side {
     return questions
   }
 
+  async deployMistake(project: Project, directory: string, file: string): Promise<readonly string[]> {
+    const { name, servers, correction } = project
+    if (correction?.isInterrupted === true) {
+      await this.killUp(project, directory, 'start')
+      const hasMetMistake = ({ Status }: TaskObject): boolean => Boolean(Status.Err) || Status.State === 'starting'
+      await eventually(`the mistake of ${name}`, async () => (await this.#listTasks(`${name}_web`)).some(hasMetMistake), DEPLOYMENT_TIMEOUT_MS)
+    } else {
+      const { result } = await this.#runAndAnswer(project, directory, [ESSAIM, 'compose', 'up', '--detach'])
+      assert.match(result.stderr, /Release \d+ of \w+ has failed/)
+    }
+    // The first server may not run, so the file is written on the node.
+    const withData: string[] = []
+    for (const server of servers.filter(({ storage }) => storage.includes('named volume'))) {
+      const { status, body } = await this.#manager.api('GET', `/volumes/${name}_${server.name}-data`)
+      const { Mountpoint: path = '' } = body as { Mountpoint?: string }
+      // A volume that is not empty would not get the files of the image.
+      if (status !== 200 || !existsSync(join(path, 'from-image'))) continue
+      writeFileSync(join(path, basename(file)), 'early')
+      withData.push(server.name)
+    }
+    return withData
+  }
+
   /** Repeats a command with the flags that its refusals offer. */
   async #runAndAnswer(project: Project, directory: string, words: readonly string[]) {
     const command = [...words]
@@ -289,10 +323,14 @@ export class EssaimSide implements Side {
     }
   }
 
-  async #waitUntilIdle(service: string, end: Ending = 'complete'): Promise<void> {
+  async #listTasks(service: string): Promise<readonly TaskObject[]> {
     const filters = encodeURIComponent(JSON.stringify({ service: [service] }))
+    return (await this.#manager.api('GET', `/tasks?filters=${filters}`)).body as readonly TaskObject[]
+  }
+
+  async #waitUntilIdle(service: string, end: Ending = 'complete'): Promise<void> {
     await eventually(`the end of ${service}`, async () => {
-      const tasks = (await this.#manager.api('GET', `/tasks?filters=${filters}`)).body as readonly TaskObject[]
+      const tasks = await this.#listTasks(service)
       return tasks.every(({ Status }) => [end, 'complete', 'shutdown'].includes(Status.State))
     })
   }
