@@ -28,7 +28,9 @@ export function createSupervisionLoop(components: LoopComponents): LeaderLoop {
       for (const id of listConcerned(change)) mark(id)
       if (change.kind === 'task') for (const id of listPossibleClients(view, change as Change<'task'>)) mark(id)
     },
-    decide: (view, serviceId) => ({ steps: [...decideSupervision(view, serviceId), ...decideReadyPorts(view, serviceId)] }),
+    decide: (view, serviceId) => ({
+      steps: [...decideSupervision(view, serviceId), ...decideReadyPorts(view, serviceId)],
+    }),
   })
 }
 

@@ -32,13 +32,26 @@ export interface Clock {
   cpuTimeMs?(): number
   /** Calls `action` once, after at least `delayMs`. */
   after(delayMs: number, action: () => void): Timer
-  /** Calls `action` every `periodMs`. Does not make up for late ticks. */
+  /** Calls `action` every `periodMs`. Does not make up for late ticks. A period counts as 25 days at most. */
   every(periodMs: number, action: () => void): Timer
 }
+
+/** About 25 days. Node.js fires a longer timer after 1 ms, and users set such intervals to mean "never". */
+const LONGEST_TIMER_MS = 2 ** 31 - 1
 
 /** Returns the machine's clock. Timers do not keep the process alive when `keepAlive` is false. */
 export function systemClock(options: { readonly keepAlive?: boolean } = {}): Clock {
   const keepAlive = options.keepAlive ?? true
+  const after = (delayMs: number, action: () => void): Timer => {
+    let handle: ReturnType<typeof setTimeout>
+    const wait = (leftMs: number): void => {
+      const restMs = leftMs - LONGEST_TIMER_MS
+      handle = restMs > 0 ? setTimeout(wait, LONGEST_TIMER_MS, restMs) : setTimeout(action, leftMs)
+      if (!keepAlive) handle.unref()
+    }
+    wait(delayMs)
+    return { clear: () => clearTimeout(handle) }
+  }
   return {
     wallMs: () => Date.now(),
     monotonicMs: () => performance.now(),
@@ -46,13 +59,9 @@ export function systemClock(options: { readonly keepAlive?: boolean } = {}): Clo
       const { user, system } = process.threadCpuUsage()
       return (user + system) / 1_000
     },
-    after(delayMs, action) {
-      const handle = setTimeout(action, delayMs)
-      if (!keepAlive) handle.unref()
-      return { clear: () => clearTimeout(handle) }
-    },
+    after,
     every(periodMs, action) {
-      const handle = setInterval(action, periodMs)
+      const handle = setInterval(action, Math.min(periodMs, LONGEST_TIMER_MS))
       if (!keepAlive) handle.unref()
       return { clear: () => clearInterval(handle) }
     },

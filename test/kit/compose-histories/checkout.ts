@@ -171,7 +171,10 @@ export class Checkout {
       ...(storage.includes('shared volume') ? ['shared'] : []),
     ])
     return {
- services: Object.fromEntries(services), volumes: { ...Object.fromEntries(volumes.map((name) => [name, {}])), device: volume }, networks: network && { default: network } }
+      services: Object.fromEntries(services),
+      volumes: { ...Object.fromEntries(volumes.map((name) => [name, {}])), device: volume },
+      networks: network && { default: network },
+    }
   }
 
   #toServer(server: Server, moreMounts: readonly string[]): object {
@@ -201,7 +204,10 @@ export class Checkout {
       },
       env_file: variable === 'env_file' ? 'app.env' : undefined,
       healthcheck: health === 'none' ? undefined : healthcheck,
-      volumes: [...server.storage.flatMap((each) => MOUNTS[each](STORAGE_PATHS[each], name, project.name)), ...moreMounts],
+      volumes: [
+        ...server.storage.flatMap((each) => MOUNTS[each](STORAGE_PATHS[each], name, project.name)),
+        ...moreMounts,
+      ],
     }
   }
 

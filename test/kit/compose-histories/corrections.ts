@@ -99,7 +99,11 @@ export function generateCorrections(seed: number, mistakes: readonly Mistake[]):
     const { hangs = false }: Pair = PAIRS[mistake](project)
     const [first, ...others] = project.servers
     // With a health check, no port is awaited. The volume shows whether the correction keeps data.
-    const web = { ...first, health: 'none', storage: [...new Set([...first.storage, 'named volume' as const])] } as const
+    const web = {
+      ...first,
+      health: 'none',
+      storage: [...new Set([...first.storage, 'named volume' as const])],
+    } as const
     const correction = { mistake, isInterrupted: hangs || random.below(3) === 0 }
     // On an internal network, these could not report their runs.
     const oneShots = mistake === 'internal' ? [] : project.oneShots

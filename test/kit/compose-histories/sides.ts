@@ -233,7 +233,11 @@ export class EssaimSide implements Side {
     if (correction?.isInterrupted === true) {
       await this.killUp(project, directory, 'start')
       const hasMetMistake = ({ Status }: TaskObject): boolean => Boolean(Status.Err) || Status.State === 'starting'
-      await eventually(`the mistake of ${name}`, async () => (await this.#listTasks(`${name}_web`)).some(hasMetMistake), DEPLOYMENT_TIMEOUT_MS)
+      await eventually(
+        `the mistake of ${name}`,
+        async () => (await this.#listTasks(`${name}_web`)).some(hasMetMistake),
+        DEPLOYMENT_TIMEOUT_MS,
+      )
     } else {
       const { result } = await this.#runAndAnswer(project, directory, [ESSAIM, 'compose', 'up', '--detach'])
       assert.match(result.stderr, /Release \d+ of \w+ has failed/)

@@ -3,7 +3,13 @@ import { isDeepStrictEqual } from 'node:util'
 import { MountType, type Service } from '../../../../proto/gen/objects.ts'
 import { invalidArgument } from '../../../shared/base/errors.ts'
 import { containsEssaimSocket, isDockerSocket } from '../../../shared/base/engine-sockets.ts'
-import { linkRoutes, listRivals, parseRoutes, routeLabels, sourcesOfServices } from '../../../shared/http-routes/index.ts'
+import {
+  linkRoutes,
+  listRivals,
+  parseRoutes,
+  routeLabels,
+  sourcesOfServices,
+} from '../../../shared/http-routes/index.ts'
 import type { Route, Router, RouteSource } from '../../../shared/http-routes/index.ts'
 import { nameOf } from '../../../shared/service-spec/lookups.ts'
 import { containerOf, isOnHostNetwork } from '../../facts/service-state.ts'

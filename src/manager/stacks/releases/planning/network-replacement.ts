@@ -125,9 +125,16 @@ function moveService(draft: Draft, view: WriteView, service: Service, newIds: Re
     spec: { ...spec, task: { ...spec.task, networks } },
     specVersion: nextSpecVersion(service, view.index),
     // The allocator would free these only once it has new ones, for which it may need their subnet.
-    endpoint: endpoint && { ...endpoint, virtualIps: endpoint.virtualIps.filter((each) => !newIds.has(each.networkId)) },
+    endpoint: endpoint && {
+      ...endpoint,
+      virtualIps: endpoint.virtualIps.filter((each) => !newIds.has(each.networkId)),
+    },
   }
-  writeService(view, moved, { cause: `moved to a new network by release ${number}`, user: user || undefined, atMs: nowMs })
+  writeService(view, moved, {
+    cause: `moved to a new network by release ${number}`,
+    user: user || undefined,
+    atMs: nowMs,
+  })
 }
 
 /** A stopped or finished task keeps its container, and with that its addresses. */

@@ -36,7 +36,14 @@ import { planSlotVolumes } from './slot-volumes.ts'
 import { findService, isSameVersion, listReleases, newStep, releaseId } from '../model/records.ts'
 import { isScheduled, listFieldChanges, replicasOf, runsOnce } from '../model/specs.ts'
 import { findWorkingSpec, readEarlierState } from '../model/unverified.ts'
-import { changesMode, deployService, dropService, keepFinished, readTraits, chooseForceUpdate } from '../model/writes.ts'
+import {
+  changesMode,
+  deployService,
+  dropService,
+  keepFinished,
+  readTraits,
+  chooseForceUpdate,
+} from '../model/writes.ts'
 import { planOrder, sortServices, type DesiredService, type Movers, type ServiceOrder } from './service-order.ts'
 import { checkPlacement, listIgnoredPasswords, warnOfFailures } from './service-effects.ts'
 import { toOmittedEntry } from './partial.ts'
@@ -289,7 +296,11 @@ function toOutcome(draft: Draft, entry: DesiredService, current: Service | undef
 }
 
 /** Says why tasks are replaced, if that does not follow from the changed fields. */
-function describeReason(draft: Draft, { name, spec, isRecreated, followsRestart }: ReleaseService, current: Service): string {
+function describeReason(
+  draft: Draft,
+  { name, spec, isRecreated, followsRestart }: ReleaseService,
+  current: Service,
+): string {
   const { view, stack } = draft.writer
   if (draft.takenDown.has(name)) return ', because its network is replaced'
   if (current.stop?.isDown === true) return ', because it was down'

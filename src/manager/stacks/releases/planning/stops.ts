@@ -74,6 +74,8 @@ export function reportUnrepeated(draft: Draft, { name, startsEnded }: ReleaseSer
 
 /** Asks before stopped services start. Somebody may be restoring their files. */
 export function askAboutStopped(draft: Draft, entries: readonly ReleaseService[]): void {
-  const services = entries.filter(({ name, endsStop }) => endsStop && !draft.takenDown.has(name)).map(({ name }) => name)
+  const services = entries
+    .filter(({ name, endsStop }) => endsStop && !draft.takenDown.has(name))
+    .map(({ name }) => name)
   if (services.length > 0) draft.report({ kind: 'start-stopped', services: services.sort() })
 }

@@ -155,7 +155,8 @@ test('a task that waits for the port of its route gets the corrected one, and is
   const scene = await ReleaseScene.start()
   // No node fits, so the task stays unready, as it does behind a closed port.
   await scene.write((view) => {
-    for (const node of [...view.list('node')]) view.update('node', { ...node, spec: { ...node.spec!, availability: NodeAvailability.PAUSE } })
+    for (const node of [...view.list('node')])
+      view.update('node', { ...node, spec: { ...node.spec!, availability: NodeAvailability.PAUSE } })
   })
   assert.equal((await scene.deploy(toStack(8080))).State, 'failed')
   const [waiting] = scene.tasks('shop_web')
