@@ -88,8 +88,9 @@ export interface VolumeService {
   /** Returns the volume that `giveName` has made of this anonymous one. */
   findByFormerName(anonymous: string): Volume | undefined
   /**
-   * Creates a volume. Returns an existing volume of the same driver unchanged, unless stack-devices.ts applies. A volume
-   * without a name is anonymous: its name is 64 hexadecimal digits, and it has the label `com.docker.volume.anonymous`.
+   * Creates a volume. Returns an existing volume of the same driver unchanged, unless stack-devices.ts applies. A
+   * volume without a name is anonymous: its name is 64 hexadecimal digits, and it has the label
+   * `com.docker.volume.anonymous`.
    *
    * @param referrer container that refers to the volume immediately, so that it cannot be removed in between
    * @throws invalid-argument `bad-volume-name`, `bad-volume-option`; conflict `volume-options-differ`; not-found

@@ -1,8 +1,8 @@
 /**
  * Lets a stack correct the `driver_opts` of its local volumes. Pure.
  *
- * Such a volume has no files of its own, but only says what to mount. So other options delete nothing, and each container
- * gets the device that its own mount names, as with a bind mount. No node then keeps a mistake that the file has lost.
+ * Such a volume has no files of its own, but only says what to mount. So other options delete nothing, and each
+ * container gets the device that its own mount names, as with a bind mount. No node then keeps a corrected mistake.
  */
 import { isDeepStrictEqual } from 'node:util'
 import { STACK_LABEL } from '../../shared/base/stack-labels.ts'

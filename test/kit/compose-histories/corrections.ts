@@ -1,6 +1,6 @@
 /**
- * Generates first deployments with a mistake in the file, which the user then corrects. Only Essaim gets the wrong file,
- * so Compose shows what the right one does on a fresh machine.
+ * Generates first deployments with a mistake in the file, which the user then corrects. Only Essaim gets the wrong
+ * file, so Compose shows what the right one does on a fresh machine.
  */
 import { seededRandom } from '../../../src/shared/base/random.ts'
 import { generateRound, type Project, type Round } from './generate.ts'

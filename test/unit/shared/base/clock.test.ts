@@ -4,7 +4,7 @@ import { sleep, systemClock } from '../../../../src/shared/base/clock.ts'
 
 const DAY_MS = 86_400_000
 
-test('a timer of 30 days does not fire at once', async () => {
+test('a timer of 30 days does not fire immediately', async () => {
   const clock = systemClock()
   let calls = 0
   const timers = [clock.after(30 * DAY_MS, () => calls++), clock.every(30 * DAY_MS, () => calls++)]

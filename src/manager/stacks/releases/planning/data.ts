@@ -131,7 +131,7 @@ function askAboutSeparation(
   const loss = change.isUpgrade ? undefined : describeLostDatabase(view, old, spec)
   // Without `--older-databases`, a rollback changes a database's files only by restoring them.
   if (loss !== undefined && draft.isRollback && !changesDatabases(facts)) return undefined
-  // No node looks into a device. It counts as filled once the service has worked with it; until then it may be a mistake.
+  // No node looks into a device. It counts as filled once the service has worked with it.
   const hasWorked = hasEverWorked(view, stack, old)
   const isInspected = (mount: Mount): boolean =>
     mount.type !== MountType.VOLUME || trackedMounts(old.spec?.task).includes(mount)

@@ -1,8 +1,8 @@
 /**
  * Gives a network other settings, by replacing it with a new one of the same name.
  *
- * The new network may need the subnet of the old one, so all services must leave that at once. They are taken down, and
- * the release starts them in their usual order. That is acceptable only while no working version depends on them.
+ * The new network may need the subnet of the old one, so all services must leave that together. They are taken down,
+ * and the release starts them in their usual order. That is acceptable only while no working version depends on them.
  */
 import { TaskState, type NetworkSpec, type Service, type Task } from '../../../../../proto/gen/objects.ts'
 import type { DesiredStack } from '../../../../../proto/gen/releases.ts'

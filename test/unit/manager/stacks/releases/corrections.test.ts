@@ -153,7 +153,7 @@ test('a task that waits for the port of its route gets the corrected one, and is
     services: { web: { host: 'shop.test', labels: { 'traefik.http.services.s.loadbalancer.server.port': `${port}` } } },
   })
   const scene = await ReleaseScene.start()
-  // No node fits, so the task stays unready, as it does behind a closed port.
+  // No node fits, so the task does not serve, as it does behind a closed port.
   await scene.write((view) => {
     for (const node of [...view.list('node')])
       view.update('node', { ...node, spec: { ...node.spec!, availability: NodeAvailability.PAUSE } })
