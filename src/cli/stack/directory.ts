@@ -61,10 +61,11 @@ function inspect(path: string): DirectoryEntry | undefined {
 }
 
 function inspectDirectory(path: string): DirectoryEntry {
-  const names = unlessErrno(['EACCES'], () => readdirSync(path))
+  const entries = unlessErrno(['EACCES'], () => readdirSync(path, { withFileTypes: true }))
   // A database in a container leaves a directory that its user cannot list. It is not empty.
-  if (names === undefined) return { kind: 'other', isDirectory: true }
-  return { kind: 'directory', names, isLink: lstatSync(path).isSymbolicLink() }
+  if (entries === undefined) return { kind: 'other', isDirectory: true }
+  const files = new Set(entries.filter((entry) => entry.isFile()).map(({ name }) => name))
+  return { kind: 'directory', names: entries.map(({ name }) => name), files, isLink: lstatSync(path).isSymbolicLink() }
 }
 
 function readStart(path: string): Uint8Array {

@@ -22,7 +22,13 @@ export interface ComposeDirectory {
 export type DirectoryEntry =
   /** `start` has the first bytes, at least 16 if the file has as many. */
   | { readonly kind: 'file'; readonly start: Uint8Array }
-  | { readonly kind: 'directory'; readonly names: readonly string[]; readonly isLink?: boolean }
+  | {
+      readonly kind: 'directory'
+      readonly names: readonly string[]
+      /** Names that are known to be regular files. A search need not inspect those that it does not want. */
+      readonly files?: ReadonlySet<string>
+      readonly isLink?: boolean
+    }
   /** A socket, a pipe, a device, or something that the user may not read. */
   | { readonly kind: 'other'; readonly isDirectory?: boolean }
 

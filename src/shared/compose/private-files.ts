@@ -46,7 +46,9 @@ export function listUntrackedEnvFiles({ file, isTracked }: Conversion, top: stri
     const found = file.directory.inspect?.(path)
     if (found?.kind === 'file') return isEnvFile(path, known) && !isTracked(path) ? [path] : []
     if (found?.kind !== 'directory' || (found.isLink === true && path !== top)) return []
-    const names = found.names.filter((name) => name !== '.git' && !isDependency(name))
+    const isOtherFile = (name: string): boolean =>
+      found.files?.has(name) === true && !isEnvFile(`${path}/${name}`, known)
+    const names = found.names.filter((name) => name !== '.git' && !isDependency(name) && !isOtherFile(name))
     return names.toSorted().flatMap((name) => search(`${path}/${name}`))
   }
   return search(top)
