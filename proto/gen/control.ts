@@ -166,6 +166,10 @@ export interface VolumeDetails {
   readonly hasCurrentBackup?:
     | boolean
     | undefined;
+  /** Its files may lack what Redis has only in memory. */
+  readonly mayBeUnsaved?:
+    | boolean
+    | undefined;
   /** Of the nodes with replicas, by id. */
   readonly hostnames: { [key: string]: string };
   /** How far each replica is behind, by node id. Only the leader knows it, and only while the owner reports. */
@@ -1227,6 +1231,7 @@ function createBaseVolumeDetails(): VolumeDetails {
     backup: "",
     hasBackup: undefined,
     hasCurrentBackup: undefined,
+    mayBeUnsaved: undefined,
     hostnames: {},
     lagsMs: {},
   };
@@ -1260,6 +1265,9 @@ export const VolumeDetails = {
     }
     if (message.hasCurrentBackup !== undefined) {
       writer.uint32(488).bool(message.hasCurrentBackup);
+    }
+    if (message.mayBeUnsaved !== undefined) {
+      writer.uint32(504).bool(message.mayBeUnsaved);
     }
     Object.entries(message.hostnames).forEach(([key, value]) => {
       VolumeDetails_HostnamesEntry.encode({ key: key as any, value }, writer.uint32(322).fork()).ldelim();
@@ -1340,6 +1348,13 @@ export const VolumeDetails = {
 
           message.hasCurrentBackup = reader.bool();
           continue;
+        case 63:
+          if (tag !== 504) {
+            break;
+          }
+
+          message.mayBeUnsaved = reader.bool();
+          continue;
         case 40:
           if (tag !== 322) {
             break;
@@ -1385,6 +1400,7 @@ export const VolumeDetails = {
     message.backup = object.backup ?? "";
     message.hasBackup = object.hasBackup ?? undefined;
     message.hasCurrentBackup = object.hasCurrentBackup ?? undefined;
+    message.mayBeUnsaved = object.mayBeUnsaved ?? undefined;
     message.hostnames = Object.entries(object.hostnames ?? {}).reduce<{ [key: string]: string }>(
       (acc, [key, value]) => {
         if (value !== undefined) {

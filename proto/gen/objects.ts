@@ -1195,6 +1195,8 @@ export interface DataPlace {
   readonly isDeclared: boolean;
   /** The major version of PostgreSQL's files. */
   readonly version: string;
+  /** Redis writes each change to a file. Stored from DATABASE_FACTS_LEVEL on. */
+  readonly isAppendOnly?: boolean | undefined;
 }
 
 /** The last versions of a service (src/manager/task-rules/service-versions.ts). */
@@ -9538,6 +9540,7 @@ function createBaseDataPlace(): DataPlace {
     path: "",
     isDeclared: false,
     version: "",
+    isAppendOnly: undefined,
   };
 }
 
@@ -9572,6 +9575,9 @@ export const DataPlace = {
     }
     if (message.version !== "") {
       writer.uint32(82).string(message.version);
+    }
+    if (message.isAppendOnly !== undefined) {
+      writer.uint32(88).bool(message.isAppendOnly);
     }
     return writer;
   },
@@ -9653,6 +9659,13 @@ export const DataPlace = {
 
           message.version = reader.string();
           continue;
+        case 11:
+          if (tag !== 88) {
+            break;
+          }
+
+          message.isAppendOnly = reader.bool();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -9677,6 +9690,7 @@ export const DataPlace = {
     message.path = object.path ?? "";
     message.isDeclared = object.isDeclared ?? false;
     message.version = object.version ?? "";
+    message.isAppendOnly = object.isAppendOnly ?? undefined;
     return message;
   },
 };

@@ -109,6 +109,7 @@ export interface FoundDatabase {
   readonly path: string
   readonly isDeclared: boolean
   readonly version: string
+  readonly isAppendOnly?: boolean
 }
 
 export interface VolumeNaming {

@@ -3,10 +3,14 @@
  */
 import type { VolumeDetails } from '../../../proto/gen/control.ts'
 import type { VolumeLoss } from '../../shared/api-types/volume-history.ts'
+import { REPLICATED } from '../../shared/volumes/drivers.ts'
 import type { HistoryComponents } from './index.ts'
 
 /** The timeout is short because `essaim volume ls` waits for the result. Restore points of slower nodes are ignored. */
 const TIMEOUT_MS = 2_000
+
+/** By default, Redis keeps a change in memory for up to this long. */
+const REDIS_SAVE_MS = 3_600_000
 
 const toSeconds = (ms: number): number => (ms === Infinity ? -1 : Math.max(0, Math.ceil(ms / 1_000)))
 
@@ -35,10 +39,12 @@ export async function listLosses(
     } = reply?.find(({ volumeId }) => volumeId === volume.id) ?? {}
     // Replaced data is itself a precaution, and needs none while nothing uses it.
     if (isReplaced && volume.claims.length === 0 && !volume.hasContainers) return []
+    // Replicas and their periodic points have only what Redis has saved by itself. A backup makes it save.
+    const unsavedMs = details.mayBeUnsaved === true && volume.driver?.name === REPLICATED ? REDIS_SAVE_MS : 0
     return {
       VolumeID: volume.id,
-      ByMistakeSeconds: toSeconds(Math.min(ageMs, backupMs)),
-      WithNodeSeconds: toSeconds(Math.min(findLeastLagMs(details), backupMs)),
+      ByMistakeSeconds: toSeconds(Math.min(ageMs + unsavedMs, backupMs)),
+      WithNodeSeconds: toSeconds(Math.min(findLeastLagMs(details) + unsavedMs, backupMs)),
       Obstacle: reply === undefined ? 'no-response' : obstacle,
     }
   })

@@ -8,6 +8,7 @@ import { volumesDirectory, type EngineContext } from '../context.ts'
 import type { ContainerData, FoundDatabase } from '../contract.ts'
 import { findPossibleServer } from '../lifecycle/database-servers.ts'
 import type { MountRecord } from '../record.ts'
+import { hasOpenAppendOnlyFile } from './append-only.ts'
 import { holdPart } from './files-view.ts'
 
 /** Every node has these directories, and none of them has a service's data. */
@@ -21,7 +22,9 @@ export async function findContainerData(context: EngineContext, container: Conta
   const hostDirectories = await listHostDirectories(context, container)
   if (server === undefined) return { hostDirectories }
   const paths = server.directories.map((directory) => posix.resolve(directory))
-  const databases = await findDatabases(context, container, { ...server, directories: paths })
+  const found = await findDatabases(context, container, { ...server, directories: paths })
+  const isAppendOnly = server.database.kind === 'redis' && found.length > 0 && hasOpenAppendOnlyFile(context, container)
+  const databases = isAppendOnly ? found.map((database) => ({ ...database, isAppendOnly })) : found
   const isInMemory = paths.some((path) => findMount(container, path)?.kind === 'tmpfs')
   return { hostDirectories, server: { kind: server.database.kind, paths, isInMemory, databases } }
 }

@@ -30,6 +30,7 @@ import {
 } from '../volumes/moves.ts'
 import { formatLags, formatStatus } from '../volumes/status.ts'
 import { withAcceptance } from '../volumes/provenance.ts'
+import { mayBeUnsaved } from '../volumes/writers.ts'
 import { ListFilters } from './filters.ts'
 import type { ControlParts } from './parts.ts'
 import { find } from './references.ts'
@@ -51,6 +52,7 @@ export function volumeHandlers({ store, wholeStore = store, clock, random, repli
         hasCurrentBackup: false,
         ...summaries.get(volume?.id ?? ''),
         lagsMs,
+        mayBeUnsaved: volume && mayBeUnsaved(view, volume),
       }
     }
   }

@@ -5,7 +5,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import {
   UpdateState,
-  type DataPlace,
+  DataPlace,
   type Node,
   type Service,
   type Task,
@@ -14,6 +14,7 @@ import {
 } from '../../../proto/gen/objects.ts'
 import type { PlaceReport } from '../../../proto/gen/volumes.ts'
 import { resolvePath } from '../../shared/base/clean-path.ts'
+import { DATABASE_FACTS_LEVEL } from '../../shared/base/feature-level.ts'
 import { DATABASES, needsPeers } from '../../shared/service-spec/databases.ts'
 import { listLeftDirectories } from '../facts/left-directories.ts'
 import { belongsOn, takesTasks } from '../placement/index.ts'
@@ -76,7 +77,9 @@ function acceptPlace(view: ReadView, task: Task, node: Node, place: DataPlace): 
   const isKnown = kind === '' || DATABASES.some((database) => database.kind === kind)
   if (!isMounted || !isKnown || ![source, directory, path, version].every((text) => PLAIN_PATH.test(text)))
     return undefined
-  return { ...place, slot: task.slot, nodeId: node.id, volumeId, mayLeave: false }
+  const { isAppendOnly, ...rest } = place
+  const hasFacts = isAppendOnly === true && (view.cluster()?.featureLevel ?? 0) >= DATABASE_FACTS_LEVEL
+  return DataPlace.create({ ...rest, slot: task.slot, nodeId: node.id, volumeId, mayLeave: false, ...(hasFacts && { isAppendOnly }) })
 }
 
 /** Normalises the path of a host directory as the engine does. Returns a volume name unchanged. */

@@ -5,8 +5,9 @@ import { findServiceDatabase } from '../../shared/service-spec/databases.ts'
 import { containerOf, isJobMode } from '../facts/service-state.ts'
 import { volumeKeys, type ReadView } from '../store/index.ts'
 import { isVolumeOf, servicesUsing, slotsClaiming, toUser, writableMounts } from './mounts.ts'
+import { isDatabasePlace, listPlaces } from './places.ts'
 
-export const UNSAVED = 'Redis may not have saved its data by that time, unless its command has "--appendonly yes"'
+export const UNSAVED = 'Redis may not have saved its data by that time, unless it has "appendonly yes"'
 
 function listWritingSlots(service: Service, volume: Volume): readonly number[] {
   const mounts = writableMounts(service.spec?.task)
@@ -40,7 +41,7 @@ export function listCompanions(view: ReadView, volume: Volume): readonly Volume[
  */
 export function mayBeUnsaved(view: ReadView, volume: Volume): boolean {
   const writers = listWriters(view, volume)
-  return writers.length > 0 && writers.every((service) => runsRedis(view, service) && !hasAppendOnlyFile(service))
+  return writers.length > 0 && writers.every((service) => runsRedis(view, service) && !hasAppendOnlyFile(view, service))
 }
 
 function runsRedis(view: ReadView, { id, spec }: Service): boolean {
@@ -48,7 +49,10 @@ function runsRedis(view: ReadView, { id, spec }: Service): boolean {
   return [...view.tasks({ serviceId: id })].some(({ status }) => status?.container?.database === 'redis')
 }
 
-function hasAppendOnlyFile({ spec }: Service): boolean {
-  const { command = [], args = [], env = [] } = containerOf(spec) ?? {}
+/** The spec shows that at once, but only the nodes know the effect of a configuration file. */
+function hasAppendOnlyFile(view: ReadView, service: Service): boolean {
+  const places = listPlaces(view, service).filter(isDatabasePlace)
+  if (places.length > 0 && places.every(({ isAppendOnly }) => isAppendOnly)) return true
+  const { command = [], args = [], env = [] } = containerOf(service.spec) ?? {}
   return /--appendonly ["']?yes/.test([...command, ...args, ...env].join(' '))
 }

@@ -28,6 +28,7 @@ import { removeRelease } from '../../../../../src/manager/stacks/releases/model/
 import { awaitUpgrade } from '../../../../../src/manager/stacks/releases/running/upgrades.ts'
 import { withContainer } from '../../../../../src/manager/stacks/releases/model/specs.ts'
 import { abortOperation } from '../../../../../src/manager/volumes/operations.ts'
+import { recordPlaces } from '../../../../../src/manager/volumes/places.ts'
 import { writePointResult } from '../../../../../src/manager/volumes/points.ts'
 import { STACK_LABEL } from '../../../../../src/shared/base/stack-labels.ts'
 import { START_STOPPED } from '../../../../../src/shared/releases/choices.ts'
@@ -292,6 +293,18 @@ test('a deployed volume gets periodic points unless its label is off', async () 
   assert.equal(volumeOf(scene, 'shop_db').origin?.periodicCopies, true)
   await scene.deploy(version(1, labelled('off')))
   assert.equal(volumeOf(scene, 'shop_db').origin?.periodicCopies, false)
+})
+
+test('Redis gets periodic points once its node has found its append-only file', async () => {
+  const scene = await ReleaseScene.start(1, volumeWorkers())
+  await scene.deploy({ services: { db: { image: 'redis:7', args: ['/etc/redis.conf'], volume: 'shop_db' } } })
+  const { taskId, worker } = scene.running('shop_db')[0]!
+  for (const isAppendOnly of [false, true, false]) {
+    const places = [DataPlace.create({ kind: 'redis', source: 'shop_db', isAppendOnly })]
+    await scene.write((view) => recordPlaces(view, view.get('node', worker.nodeId)!, { taskId, places }))
+    await scene.run(3_000)
+    assert.equal(volumeOf(scene, 'shop_db').origin?.periodicCopies, isAppendOnly)
+  }
 })
 
 test('a node that never responds for the point of new code blocks no release', async () => {
