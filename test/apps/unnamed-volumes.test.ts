@@ -96,11 +96,27 @@ test("a deployer's PostgreSQL keeps its rows through `docker stack deploy`, and 
 })
 
 test("etcd of Docker's client keeps its keys through an update, although its image declares no volume", async () => {
-  await sh.run('docker service create -d --name etcd quay.io/coreos/etcd:v3.4.23 etcd --data-dir /etcd-data')
+  await sh.run('docker service create -d --name etcd --user 1001 quay.io/coreos/etcd:v3.4.23')
   await run('etcd', 'etcdctl put key value')
   await replace('etcd', () => sh.run('docker service update -d --env-add V=2 etcd'))
   assert.equal(await run('etcd', 'etcdctl get key --print-value-only; echo end'), 'value\nend')
   await sh.run('docker service rm etcd')
+})
+
+test('etcd of a release keeps its keys, also as another user than root, and without a named directory', async () => {
+  const image = 'quay.io/coreos/etcd:v3.4.23'
+  const deployEtcd = (V: string): Promise<string> => {
+    const common = { image, user: '1001', environment: { V }, deploy: { update_config: { monitor: '1ms' } } }
+    const named = { ...common, command: 'etcd --data-dir /tmp/keys' }
+    sh.write('keys.yaml', JSON.stringify({ services: { named, plain: { ...common, command: 'etcd --name one' } } }))
+    return sh.run('essaim stack deploy -c keys.yaml keys 2>&1')
+  }
+  const services = ['keys_named', 'keys_plain']
+  await deployEtcd('1')
+  for (const name of services) await run(name, 'etcdctl put key value')
+  assert.doesNotMatch(await deployEtcd('2'), /empty/)
+  for (const name of services) assert.equal(await run(name, 'etcdctl get key --print-value-only; echo .'), 'value\n.')
+  await sh.run('essaim stack rm keys')
 })
 
 test("Redis of Docker's client starts empty after an update, as in Swarm", async () => {

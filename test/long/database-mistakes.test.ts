@@ -98,9 +98,12 @@ scenario('a database that misses its mount keeps its files, or else is a problem
   await shell(m1, `essaim backup enable --to ${join(m1.host.stateDir, 'backups')}`)
   await create('typo', '--mount src=typo,dst=/var/lib/postgres/data postgres:15')
   await create('above', '--mount src=above,dst=/var/lib/postgresql postgres:15')
-  await create('layer', `--mount src=layer,dst=${DATA} --env PGDATA=/tmp/pgdata --user postgres postgres:15`)
+  const beside = `dst=${DATA} --env PGDATA=/tmp/pgdata --user postgres postgres:15`
+  await create('beside', `--mount src=beside,${beside}`)
+  // A directory that a script replaces cannot be a mount point.
+  await create('layer', `--mount src=layer,${beside} sh -c 'rm -rf /tmp/pgdata; exec docker-entrypoint.sh postgres'`)
   await create('moved', '--env PGDATA=/pgdata postgres:15')
-  for (const name of ['typo', 'above', 'moved']) {
+  for (const name of ['typo', 'above', 'beside', 'moved']) {
     await query(name, 'create table if not exists kept as select 8 as n')
     await shell(m1, `docker service update --force --update-monitor 1ms ${name}`)
     assert.equal(await query(name, 'select n from kept'), '8')
@@ -110,7 +113,7 @@ scenario('a database that misses its mount keeps its files, or else is a problem
   await backupsOf(m1, 'layer')
   assert.match(await failure(m1, 'essaim backup now layer'), /mount the volume at \/tmp\/pgdata$/m)
   assert.equal((await listProblems(m1)).filter(({ Kind }) => Kind === 'volume').length, 1)
-  await m1.docker('service', 'rm', 'typo', 'above', 'moved', 'layer')
+  await m1.docker('service', 'rm', 'typo', 'above', 'beside', 'moved', 'layer')
 })
 
 /** Writes the stack's file, and returns the command that deploys it. */

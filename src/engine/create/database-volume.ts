@@ -1,36 +1,25 @@
 /**
- * Gives a task's database an anonymous volume if its files would go into the container, as with etcd's image. The
- * cluster can adopt a volume, but not a part of a container.
+ * Gives a task's database an anonymous volume if its files would go into the container, as with the images of etcd and
+ * SQL Server. The cluster can adopt a volume, but not a part of a container.
  */
-import { resolvePath } from '../../shared/base/clean-path.ts'
-import { findDatabaseServer } from '../../shared/service-spec/databases.ts'
-import { isWithin } from '../../runtime/file-jobs/index.ts'
-import type { CreateOptions } from '../contract.ts'
+import { ETCD_DIRECTORY, listMissingVolumes, needsEtcdDirectory } from '../../shared/service-spec/database-volumes.ts'
+import type { ResolvedImage } from '../../runtime/image/contract.ts'
+import { toContainerCommand } from '../lifecycle/database-servers.ts'
 import type { CompleteRequest } from './create-request.ts'
 import { mountRequests } from './mount-requests.ts'
 
-const ROOT_USER = /^(|root|0)(:.*)?$/
-/** A script may replace the directory, which fails for a mount point. */
-const REPLACES_FILES = /(^|[\s;&|])(rm|mv) /
-
-/** Returns the request with such a volume, or unchanged. A release plans the volumes of its tasks itself. */
-export function withDatabaseVolume(complete: CompleteRequest, { task }: CreateOptions): CompleteRequest {
-  const { config, hostConfig, path, args } = complete
-  // A new volume belongs to root, so another user could not write to it.
-  if (task === undefined || task.keepsFiles === true || !ROOT_USER.test(config.User)) return complete
-  const server = findDatabaseServer({
-    image: config.Image,
-    command: [path],
-    args,
-    env: config.Env,
-    hostname: '$HOSTNAME',
-  })
-  if (server === undefined || server.database.mayHaveNoFiles || REPLACES_FILES.test(args.join(' '))) return complete
-  const [named] = server.directories
-  // The usual directories are only a guess, and one with a variable may differ in the next task.
-  if (named === undefined || server.database.directories.includes(named) || named.includes('$')) return complete
-  const directory = resolvePath('/', named)
-  const mounted = mountRequests(config, hostConfig, []).map(({ destination }) => destination)
-  if (directory === '/' || mounted.some((destination) => isWithin(directory, destination))) return complete
-  return { ...complete, config: { ...config, Volumes: { ...config.Volumes, [directory]: {} } } }
+/** Returns the request with such volumes, or unchanged. */
+export function withDatabaseVolumes(complete: CompleteRequest, image: ResolvedImage): CompleteRequest {
+  const { config, hostConfig } = complete
+  // The next task has another hostname.
+  const launch = { ...toContainerCommand(config, image.config), hostname: '$HOSTNAME' }
+  const mounts = mountRequests(config, hostConfig, [])
+  const all = mounts.map(({ destination }) => destination)
+  const writable = mounts.filter(({ rw }) => rw).map(({ destination }) => destination)
+  const added = listMissingVolumes(launch, { all, writable }).map((path) => [path, {}] as const)
+  const changes = {
+    ...(added.length > 0 && { Volumes: { ...config.Volumes, ...Object.fromEntries(added) } }),
+    ...(needsEtcdDirectory(launch, writable) && { Env: [...config.Env, `ETCD_DATA_DIR=${ETCD_DIRECTORY}`] }),
+  }
+  return { ...complete, config: { ...config, ...changes } }
 }

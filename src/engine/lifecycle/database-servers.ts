@@ -1,5 +1,6 @@
 /** Finds out which database server a container runs: by its command and scripts, by its image, or by its processes. */
 import { relative, resolve } from 'node:path'
+import type { ContainerConfig } from '../../shared/api-types/containers.ts'
 import { hasClass, unlessErrno } from '../../shared/base/errors.ts'
 import { readKernelFile } from '../../shared/base/read-state.ts'
 import { isWithin, mayHang } from '../../runtime/file-jobs/index.ts'
@@ -49,7 +50,7 @@ export async function findPossibleServer(
   mounts: readonly PlannedMount[],
 ): Promise<PossibleServer | undefined> {
   const { merged: rootfs } = await options.snapshots.prepareRootfs(container.id, container.facts.imageId)
-  const launch = toCommand(options.images, container)
+  const launch = describeCommand(options.images, container)
   const command = formatCommand(container)
   const server = findDatabaseServer({ ...launch, readScript: createScriptReader(launch, rootfs, mounts) })
   if (server !== undefined) return { server, command }
@@ -65,8 +66,12 @@ export async function findPossibleServer(
   return isSupervised ? { server: toServer(installed, launch), isGuess: true, command } : { command }
 }
 
-function toCommand(images: ImageService, { facts: { config, imageId } }: Container): ContainerCommand {
-  const image = findImageConfig(images, imageId)
+type ImageCommand = Pick<ResolvedImage['config'], 'Entrypoint' | 'Cmd'>
+
+export const describeCommand = (images: ImageService, { facts: { config, imageId } }: Container): ContainerCommand =>
+  toContainerCommand(config, findImageConfig(images, imageId))
+
+export function toContainerCommand(config: ContainerConfig, image: ImageCommand): ContainerCommand {
   const entrypoint = config.Entrypoint ?? []
   const args = config.Cmd ?? []
   const command = entrypoint.join() === (image.Entrypoint ?? []).join() ? [] : entrypoint
@@ -82,7 +87,7 @@ function toCommand(images: ImageService, { facts: { config, imageId } }: Contain
 }
 
 /** A container outlives an image that is removed by force. Its whole command then counts as its own. */
-function findImageConfig(images: ImageService, imageId: string): Pick<ResolvedImage['config'], 'Entrypoint' | 'Cmd'> {
+function findImageConfig(images: ImageService, imageId: string): ImageCommand {
   try {
     return images.resolve(imageId).config
   } catch (error) {

@@ -14,6 +14,7 @@ import { DEFAULT_LAUNCH_LIMIT } from '../components.ts'
 import type { Container } from '../container.ts'
 import { bundleDirectory, logPath, nowNs, type EngineContext } from '../context.ts'
 import type { LogForwarding } from '../io/log-forwarding.ts'
+import { giveDatabaseVolumes } from '../files/database-owner.ts'
 import { findHostSource } from '../files/host-sources.ts'
 import { refuseSharedMountPoints } from '../files/shared-mount-points.ts'
 import { VolumeParts } from '../files/volume-parts.ts'
@@ -142,6 +143,7 @@ export class ContainerLauncher {
       snapshots,
       clock,
     })
+    await giveDatabaseVolumes(this.#context, container, sources, { rootfs, mapping })
     const memory = join(bundleDirectory(this.#context, container.id), 'memory')
     return [...sources, ...memoryMounts(memory, container.memoryFiles, mapping.remapping)]
   }

@@ -35,6 +35,14 @@ export {
   type IsEmpty,
 } from './separation.ts'
 export { affectsTasks, standingOf, tasksUsing, type VolumeStanding } from './standing.ts'
-export { isFromRelease, listDatabasePaths, listPathsOf, listReportedVolumes } from './unnamed-databases.ts'
+export {
+  findLostDatabase,
+  isFromRelease,
+  listDatabasePaths,
+  listDatabaseVolumes,
+  listPathsOf,
+  listReportedVolumes,
+  listStartedTasks,
+} from './unnamed-databases.ts'
 export { formatRun, isUndone, listExpectedRuns, listMigrationRuns, listMissingRuns } from './migrations.ts'
 export { isAwaited, listStackVolumes, listWaiting, mayWriteTo, type MigrationRun } from './migrations.ts'

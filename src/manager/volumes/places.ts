@@ -79,7 +79,14 @@ function acceptPlace(view: ReadView, task: Task, node: Node, place: DataPlace): 
     return undefined
   const { isAppendOnly, ...rest } = place
   const hasFacts = isAppendOnly === true && (view.cluster()?.featureLevel ?? 0) >= DATABASE_FACTS_LEVEL
-  return DataPlace.create({ ...rest, slot: task.slot, nodeId: node.id, volumeId, mayLeave: false, ...(hasFacts && { isAppendOnly }) })
+  return DataPlace.create({
+    ...rest,
+    slot: task.slot,
+    nodeId: node.id,
+    volumeId,
+    mayLeave: false,
+    ...(hasFacts && { isAppendOnly }),
+  })
 }
 
 /** Normalises the path of a host directory as the engine does. Returns a volume name unchanged. */

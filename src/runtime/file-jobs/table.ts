@@ -1,5 +1,5 @@
 /** Lists the jobs. Requests and results are plain data, except that a result may have a stream named `archive`. */
-import { chownSync, closeSync, mkdirSync } from 'node:fs'
+import { chownSync, closeSync, mkdirSync, opendirSync } from 'node:fs'
 import type { Readable } from 'node:stream'
 import { MNT_DETACH, unmount } from '../layers/linux/syscalls.ts'
 import { makeDirectoryInRoot, openTop, readAccounts, type Owner } from '../tree/index.ts'
@@ -52,6 +52,10 @@ const JOBS = {
   makeDirectory({ path, owner }: { readonly path: string; readonly owner: Owner | undefined }): void {
     mkdirSync(path, { recursive: true, mode: 0o755 })
     if (owner) chownSync(path, owner.uid, owner.gid)
+  },
+  giveEmptyDirectory({ path, owner }: { readonly path: string; readonly owner: Owner }): void {
+    using directory = opendirSync(path)
+    if (directory.readSync() === null) chownSync(path, owner.uid, owner.gid)
   },
   readAccounts(processRoot: string): ReturnType<typeof readAccounts> {
     const rootFd = openTop(processRoot)

@@ -101,14 +101,12 @@ const CLUSTER_VARIABLE = /^(PATRONI_|REPMGR_|\w*GALERA_|\w+_(REPLICATION|REPLICA
 
 /** Returns true for a server that starts only with the other members of its own cluster. */
 export function needsPeers(kind: string, spec: TaskSpec | undefined): boolean {
-  const {
-    image = '',
-    command = [],
-    args = [],
-    env = [],
-  } = spec?.runtime?.$case === 'container' ? spec.runtime.value : {}
+  return kind === 'etcd' || (spec?.runtime?.$case === 'container' && runsClusterSoftware(spec.runtime.value))
+}
+
+/** Such software gives a member the data of its peers, and may replace its directory for that. */
+export function runsClusterSoftware({ image, command, args, env }: ContainerCommand): boolean {
   return (
-    kind === 'etcd' ||
     CLUSTER_SOFTWARE.test([image, ...command, ...args].join(' ')) ||
     env.some((entry) => CLUSTER_VARIABLE.test(entry.slice(0, MAX_PASSED_LENGTH)))
   )

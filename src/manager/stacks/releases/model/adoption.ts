@@ -14,12 +14,11 @@ import { nextSpecVersion } from '../../../facts/service-state.ts'
 import { writeService } from '../../../task-rules/service-versions.ts'
 import type { ReadView } from '../../../store/index.ts'
 import { isDead, newestFirst, shouldRun } from '../../../task-rules/task-life.ts'
-import { claimVolumes, hostnameOf, listPathsOf, listReportedVolumes } from '../../../volumes/index.ts'
-import { choosePaths } from './data-paths.ts'
+import { claimVolumes, hostnameOf, listPathsOf, listReportedVolumes, listStartedTasks } from '../../../volumes/index.ts'
+import { choosePaths, correctVolumes } from './data-paths.ts'
 import { imageOf } from './databases.ts'
 import { findCurrentVolumes } from './image-volumes.ts'
 import type { Writer } from './writes.ts'
-import { mayHaveRun } from '../../../../shared/service-spec/process.ts'
 
 /** Each task and each of its volumes is one change. This leaves room for a release in a large transaction. */
 const MAX_CHANGES = 500
@@ -30,14 +29,14 @@ const LOCAL = { name: 'local', options: {} }
  * @param spec the spec that decides what is data: the current one, or the one that is about to replace it
  */
 export function listAdoptablePaths(view: ReadView, service: Service, spec: ServiceSpec): readonly string[] {
-  if (service.jobStatus !== undefined) return []
-  const imageVolumes = findCurrentVolumes(view, service) ?? []
-  const anonymous = listAnonymousPaths(service.spec?.task, imageVolumes)
+  if (service.spec === undefined || service.jobStatus !== undefined) return []
+  const imageVolumes = correctVolumes(view, service, service.spec, findCurrentVolumes(view, service) ?? [])
+  const anonymous = listAnonymousPaths(service.spec.task, imageVolumes)
   // If the service's image has never started, the tasks still run an earlier image, which may have fewer volumes.
   const tasks = listAdoptableTasks(view, service)
   const isInUse = (path: string): boolean =>
     tasks.length === 0 || tasks.some((task) => mayHavePath(view, service, task, path))
-  return choosePaths(service, spec, imageVolumes).data.filter((path) => anonymous.includes(path) && isInUse(path))
+  return choosePaths(view, service, spec, imageVolumes).data.filter((path) => anonymous.includes(path) && isInUse(path))
 }
 
 function mayHavePath(view: ReadView, service: Service, task: Task, path: string): boolean {
@@ -68,10 +67,8 @@ export const listLiveTasks = (view: ReadView, { id }: Service): readonly Task[] 
 
 /** Returns for each slot the live task whose volumes have its data. Beside its successor, that is the older task. */
 export function listAdoptableTasks(view: ReadView, service: Service): readonly Task[] {
-  const started = listLiveTasks(view, service).filter(
-    (task) => mayHaveRun(task.status) && Boolean(task.status?.container?.containerId),
-  )
-  return [...new Map(started.sort(newestFirst).map((task) => [task.slot || task.nodeId, task])).values()]
+  const started = listStartedTasks(view, service)
+  return [...new Map(started.toSorted(newestFirst).map((task) => [task.slot || task.nodeId, task])).values()]
 }
 
 /** Returns why the volumes cannot be adopted, as a clause with the fix; undefined if they can. */

@@ -44,7 +44,7 @@ import { watchLostRoutes, watchRoutes } from './routes.ts'
 import { keepRunningSeeds, planSeeds } from './seeds.ts'
 import { askAboutUntrackedPayloads } from './untracked.ts'
 import { planServices, type ServicePlan } from './services.ts'
-import { planAdoptions } from './slot-volumes.ts'
+import { askAboutUnkeptDatabases, planAdoptions } from './slot-volumes.ts'
 import { askAboutSocket, planSocket } from './socket.ts'
 import { findService, listReleases, MAX_CONTENT_BYTES, sizeOf } from '../model/records.ts'
 import { planRollback } from './rollback.ts'
@@ -198,6 +198,7 @@ function planChanges(draft: Draft, request: ReleaseRequest, desired: DesiredStac
   planSeeds(draft, desired, request.seedChanges, { services, existing })
   planReadOnlyFiles(draft, desired, { services, existing })
   if (draft.kind === 'variables') askAboutManualChanges(draft, existing)
+  askAboutUnkeptDatabases(draft, existing)
   askAboutStrandedVolumes(draft, services)
   planExcludedNodes(draft, services)
   reportLostHostnames(draft, existing)

@@ -12,9 +12,9 @@ import {
   type AnonymousPaths,
 } from '../../../../shared/service-spec/slot-volumes.ts'
 import { volumeKeys, type ReadView } from '../../../store/index.ts'
-import { trackedMounts } from '../../../volumes/index.ts'
+import { findLostDatabase, trackedMounts } from '../../../volumes/index.ts'
 import { adoptVolumes, findAdoptionObstacle, findEarlierVolumes, listAdoptablePaths } from '../model/adoption.ts'
-import { choosePaths } from '../model/data-paths.ts'
+import { choosePaths, listKeptDatabaseVolumes } from '../model/data-paths.ts'
 import { imageOf } from '../model/databases.ts'
 import type { Draft } from './draft.ts'
 import { findBuiltVolumes, findCurrentVolumes, findReadVolumes, listEarlierEntries } from '../model/image-volumes.ts'
@@ -48,6 +48,21 @@ export function planAdoptions(draft: Draft, { services }: DesiredStack): void {
 }
 
 /**
+ * Asks before a task is replaced whose database no volume can take over.
+ * @param existing the stack's services after the adoptions, and before the release
+ */
+export function askAboutUnkeptDatabases(draft: Draft, existing: readonly Service[]): void {
+  for (const old of existing) {
+    const service = nameOf(old)
+    const path = findLostDatabase(draft.writer.view, old)
+    const isAsked = draft.effects.some((effect) => effect.kind === 'anonymous-data' && effect.service === service)
+    if (path === undefined || isAsked) continue
+    const reason = 'its database is in the container; to keep it, copy it into a volume, and mount that there'
+    draft.report({ kind: 'anonymous-data', service, paths: [path], reason })
+  }
+}
+
+/**
  * Returns the entry with its slot volumes, and adds them to the plan.
  * @param entry with the images that the release takes from earlier builds
  */
@@ -57,7 +72,7 @@ export function planSlotVolumes(draft: Draft, entry: Entry): Entry {
   const current = findService(view, stack, entry.name)
   const known = findKnownVolumes(view, entry, current)
   const volumes = known ?? predictVolumes(view, entry, current ?? findOriginal(draft, entry))
-  const paths = choosePaths(current, entry.spec, volumes)
+  const paths = choosePaths(view, current, entry.spec, volumes)
   reportChanges(draft, entry.spec, current, paths)
   const image = imageOf(entry.spec)
   if (volumes.length >= MAX_IMAGE_VOLUMES && image !== imageOf(current?.spec))
@@ -97,7 +112,8 @@ function predictVolumes(view: ReadView, { dockerfile, spec }: Entry, model: Serv
 
 /** Returns the spec of an earlier release. If that release knew nothing of slot volumes, it gets the current ones. */
 export function withCurrentSlotVolumes(entry: Entry, current: ServiceSpec | undefined): ServiceSpec {
-  return findReadVolumes(entry) === undefined ? keepSlotVolumes(current, entry.spec) : entry.spec
+  if (findReadVolumes(entry) === undefined) return keepSlotVolumes(current, entry.spec)
+  return withSlotVolumes(entry.spec, listKeptDatabaseVolumes(current, entry.spec))
 }
 
 /** Adds the volumes that only the build has revealed, such as those of a base image. */
@@ -107,7 +123,7 @@ export function withBuiltVolumes(run: Run, entry: Entry): Entry {
   const volumes = findBuiltVolumes(view, release.stack, image)
   if (volumes === undefined || findReadVolumes(entry) !== undefined || entry.isLeftover) return entry
   const current = run.serviceOf(entry.name)
-  const { data } = choosePaths(current, entry.spec, volumes)
+  const { data } = choosePaths(view, current, entry.spec, volumes)
   const kept = listSlotPaths(current?.spec)
   for (const path of data.filter((each) => !kept.includes(each)))
     run.note(`the volume ${formatName(entry.spec, path)} ${describeData(entry.spec, path, '')}`)
@@ -121,7 +137,7 @@ function reportChanges(draft: Draft, spec: ServiceSpec, current: Service | undef
   for (const path of paths.data.filter((each) => !kept.includes(each)))
     reportData(draft, spec, path, hasVolumeAt(view, spec, path) ? ' with the files that it had before' : '')
   const earlierVolumes = (current && findCurrentVolumes(view, current)) ?? paths.scratch
-  const scratch = current?.spec ? choosePaths(current, current.spec, earlierVolumes).scratch : []
+  const scratch = current?.spec ? choosePaths(view, current, current.spec, earlierVolumes).scratch : []
   for (const path of paths.scratch.filter((each) => !scratch.includes(each))) {
     const Effect = `scratch space, empty in each new task; to keep the files: ${DATA_LABEL}=${path}`
     draft.changes.push({ Action: 'create', Kind: 'volume', Name: `${nameOf({ spec })}:${path}`, Effect })

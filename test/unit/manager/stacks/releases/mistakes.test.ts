@@ -21,15 +21,15 @@ test('removing a service that is no longer in the file does not cancel the relea
   assert.deepEqual(scene.listRunning(), ['shop_postgres postgres:16'])
 })
 
-for (const [what, earlier] of [
-  ['no volume', {}],
-  ['another volume', { directory: '/srv/old' }],
+for (const [what, earlier, question] of [
+  ['no volume', {}, 'anonymous-data:shop_db'],
+  ['another volume', { directory: '/srv/old' }, 'other-data:shop_db'],
 ] as const)
   test(`a rollback to a release in which the database had ${what} leaves it on its data`, async () => {
     const scene = await ReleaseScene.start()
     await scene.deploy({ services: { web: {}, db: { image: 'postgres:16', ...earlier } } })
     const services = { web: { directory: '/srv/files' }, db: { image: 'postgres:16', directory: '/srv/db' } }
-    await scene.deploy('directory' in earlier ? await scene.accept({ services }, 'other-data:shop_db') : { services })
+    await scene.deploy(await scene.accept({ services }, question))
     const directories = () => containerOf(scene.service('shop_db')?.spec)?.mounts.map(({ source }) => source)
     scene.withFiles.add('/srv/files')
     const { Warnings, Questions } = await scene.plan(toRollback(1))

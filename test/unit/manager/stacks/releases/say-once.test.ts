@@ -75,11 +75,3 @@ test('a pruned secret that a rollback needs is mentioned once, even if each rele
   await scene.deploy(stack)
   assert.deepEqual((await scene.plan(stack)).Warnings, [])
 })
-
-test('each release that replaces a database without a volume says that it starts empty', async () => {
-  const scene = await ReleaseScene.start()
-  const stack = (db: string, web: string): StackSketch => ({ services: { db: { image: db }, web: { image: web } } })
-  await deploy(scene, stack('postgres:16.1', 'app:1'))
-  assert.equal(await deploy(scene, stack('postgres:16.1', 'app:2')), '')
-  assert.match(await deploy(scene, stack('postgres:16.2', 'app:2')), /starts with an empty database/)
-})

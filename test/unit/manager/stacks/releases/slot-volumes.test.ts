@@ -369,6 +369,53 @@ test('a database whose named volume is at the wrong path finds its files after a
   assert.equal(task?.volumeIds.length, 2)
 })
 
+const ETCD: ServiceSketch = { image: 'quay.io/coreos/etcd:v3.6.0', args: ['etcd', '--data-dir', '/etcd-data'] }
+
+test('a release gives a database the volume that its image lacks, which outlasts updates and the stack', async () => {
+  const scene = await start()
+  await deploy(scene, web({ ...ETCD, imageVolumes: [] }))
+  const ids = scene.tasks('shop_web')[0]?.volumeIds
+  await deploy(scene, web({ ...ETCD, args: [...(ETCD.args ?? []), '--name=other'] }))
+  await removeService(scene)
+  await deploy(scene, web(ETCD))
+  assert.deepEqual([pathsOf(scene), scene.tasks('shop_web')[0]?.volumeIds], [['/etcd-data'], ids])
+})
+
+test('a task whose database is in its container keeps running, and is replaced only with consent', async () => {
+  const scene = await start()
+  await createWithDocker(scene, ETCD)
+  const changed = { ...ETCD, args: [...(ETCD.args ?? []), '--name=other'] }
+  await scene.accept(web({ ...changed, labels: { 'essaim.volume.scratch': '/etcd-data' } }))
+  const update = scene.update('shop_web', (spec) => withContainer(spec, { args: changed.args }))
+  await assert.rejects(update, { code: 'anonymous-data' })
+  const tasks = taskIds(scene)
+  await deploy(scene, web({ ...ETCD, imageVolumes: [], labels: { edited: 'yes' } }))
+  assert.deepEqual([taskIds(scene), pathsOf(scene)], [tasks, []])
+
+  const request = await scene.accept(web(changed), 'anonymous-data:shop_web')
+  const release = await scene.begin(request)
+  // The node of the new task adds the volume.
+  for (const each of workersOf(scene)) each.imageVolumes.set(ETCD.image ?? '', ['/etcd-data'])
+  assert.equal((await scene.end(release)).State, 'complete')
+  await scene.run(5_000)
+  assert.deepEqual([pathsOf(scene), listAdopted(scene)], [['/etcd-data'], taskIds(scene).map((id) => `c-${id}`)])
+  await deploy(scene, toRollback(1))
+  assert.deepEqual([pathsOf(scene), containerOf(scene.service('shop_web')?.spec)?.args], [['/etcd-data'], ETCD.args])
+})
+
+test("a database's client gets no slot volume, unless it has one already", async () => {
+  const client = { image: 'postgres:17', args: ['psql', '-f', '/setup.sql'], imageVolumes: [DATA] }
+  const scene = await start()
+  for (const worker of workersOf(scene)) worker.imageVolumes.set(client.image, [DATA])
+  await deploy(scene, web(client))
+  await scene.run(5_000)
+  assert.deepEqual(volumesOf(scene), [])
+  await deploy(scene, web({ ...client, labels: { 'essaim.volume.data': DATA } }))
+  const tasks = taskIds(scene)
+  await deploy(scene, web(client))
+  assert.deepEqual([pathsOf(scene), taskIds(scene)], [[DATA], tasks])
+})
+
 test('a slot volume beside a named one is neither the one to dump, nor a sign of a clustered database', async () => {
   const scene = await start()
   const labels = { 'essaim.backup.dump': 'dump', 'essaim.backup.restore': 'restore' }
