@@ -31,7 +31,10 @@ test("a replica may lack an hour of Redis's changes, unless a configuration file
     const { host, container } = await runningTask(cluster, m1, name)
     await eventually('a key', () => host.docker('exec', container, 'redis-cli', 'set', 'key', 'value'))
   }
-  const readLoss = (name: string) => sh.run(`essaim volume ls --filter name=${name} --format '{{.FailureLoses}}'`)
+  const readLoss = async (name: string): Promise<string> => {
+    const rows = (await sh.run('essaim volume ls')).split('\n').map((line) => line.split(/ {2,}/))
+    return rows.find(([first]) => first === name)?.[rows[0]?.indexOf('DEAD NODE LOSES') ?? -1] ?? assert.fail(name)
+  }
   await eventually('the report of the file', async () => /^\d+ s/.test(await readLoss('shop_logged')))
   await eventually('a replica', async () => (await readLoss('shop_stock')) !== 'everything')
   assert.match(await readLoss('shop_stock'), /^6\d min/)

@@ -49,7 +49,7 @@ function runsRedis(view: ReadView, { id, spec }: Service): boolean {
   return [...view.tasks({ serviceId: id })].some(({ status }) => status?.container?.database === 'redis')
 }
 
-/** The spec shows that at once, but only the nodes know the effect of a configuration file. */
+/** The spec shows that immediately, but only the nodes know the effect of a configuration file. */
 function hasAppendOnlyFile(view: ReadView, service: Service): boolean {
   const places = listPlaces(view, service).filter(isDatabasePlace)
   if (places.length > 0 && places.every(({ isAppendOnly }) => isAppendOnly)) return true
