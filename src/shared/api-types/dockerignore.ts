@@ -8,7 +8,7 @@ import { Allowance } from '../base/allowance.ts'
 import { splitCleanPath } from '../base/clean-path.ts'
 import { invalidArgument } from '../base/errors.ts'
 import { Glob } from '../base/glob.ts'
-import { hasInvalidBytes, invalidEncoding } from '../syntax/text.ts'
+import { hasInvalidBytes, invalidEncoding, splitLines } from '../syntax/text.ts'
 
 interface Rule {
   readonly glob: Glob
@@ -76,14 +76,11 @@ interface Pattern {
 
 function parsePatterns(text: string): readonly Pattern[] {
   const characters = new Allowance(MAX_CHARACTERS, tooComplex)
-  return text
-    .replace(/^\uFEFF/, '')
-    .split('\n')
-    .flatMap((line) => {
-      const found = parsePattern(line)
-      for (const { pattern } of found) characters.spend(pattern.length + 1)
-      return found
-    })
+  return splitLines(text.replace(/^\uFEFF/, '')).flatMap((line) => {
+    const found = parsePattern(line)
+    for (const { pattern } of found) characters.spend(pattern.length + 1)
+    return found
+  })
 }
 
 function parsePattern(line: string): readonly Pattern[] {

@@ -15,7 +15,17 @@ const PAIRS = new Set(['environment', 'labels', 'sysctls', 'annotations', 'args'
 const ONE_OR_MORE = new Set(['env_file', 'label_file', 'dns', 'dns_search', 'tmpfs'])
 
 /** Maps whose keys the user chooses. A service named `test` is not the `test` of a health check. */
-const NAMED = new Set(['services', 'networks', 'volumes', 'secrets', 'configs', 'depends_on', 'options', 'driver_opts'])
+const NAMED = new Set([
+  'services',
+  'networks',
+  'volumes',
+  'secrets',
+  'configs',
+  'depends_on',
+  'options',
+  'driver_opts',
+  'aux_addresses',
+])
 
 /** Lists in which equal entries are all kept. */
 const APPENDED = new Set(['pre_start', 'post_start', 'pre_stop'])
@@ -95,7 +105,7 @@ function groupHosts(value: unknown): Tree {
 /** The later file chooses the subnets of a network. One that both files have keeps its earlier settings. */
 function mergePools(before: readonly unknown[], after: readonly unknown[]): readonly unknown[] {
   const bySubnet = new Map(before.filter(isRecord).map((pool) => [pool['subnet'], pool]))
-  return after.filter(isRecord).map((pool) => ({ ...bySubnet.get(pool['subnet']), ...pool }))
+  return after.filter(isRecord).map((pool) => mergeTrees(bySubnet.get(pool['subnet']) ?? {}, pool))
 }
 
 /** Returns `build` in the long form. */
@@ -111,7 +121,10 @@ export function parseHosts(value: unknown): readonly string[] {
         .flatMap(([host, addresses]) => listed(addresses).map((address) => `${host}=${String(address)}`))
         .sort()
     : listed(value).map(String)
-  return entries.map((entry) => entry.replace(/^([^:=]+)[:=]\[?(.*?)\]?$/, '$1:$2'))
+  return entries.flatMap((entry) => {
+    const [, host, addresses] = /^([^:=]+)[:=](.*)$/.exec(entry) ?? []
+    return addresses?.split(',').map((address) => `${host}:${address.replaceAll(/^\[|\]$/g, '')}`) ?? entry
+  })
 }
 
 /** The options of different log drivers are not merged. */

@@ -11,7 +11,8 @@ import type { Mount } from '../api-types/containers.ts'
 import { invalidArgument } from '../base/errors.ts'
 import { errorAt } from './errors.ts'
 import type { Path } from './interpolate.ts'
-import { parseHosts, parsePairs } from './merge.ts'
+import { createPortLimit } from './limits.ts'
+import { listed, parseHosts, parsePairs } from './merge.ts'
 import {
   any,
   bool,
@@ -37,6 +38,7 @@ import {
   parseShortPort,
   parseShortVolume,
   PORT_DEFAULTS,
+  withoutRepeatedPorts,
   type ServicePort,
 } from './short-syntax.ts'
 import { PATCH_KEY } from './spec-patch.ts'
@@ -145,9 +147,8 @@ function expandPort(port: string | Parsed<typeof longPort>, place: string): read
   return parseShortPort(`${published}:${target}`, place).map((each) => ({ ...common, published: each.published }))
 }
 
-const ports = normalised(
-  list(either('a port or a map in the long syntax', scalar, longPort)),
-  (entries, place): readonly ServicePort[] => entries.flatMap((entry) => expandPort(entry, place)),
+const ports = normalised(list(either('a port or a map in the long syntax', scalar, longPort)), (entries, place) =>
+  withoutRepeatedPorts(entries.flatMap((entry) => expandPort(entry, place))),
 )
 
 const longFileReference = normalised(
@@ -525,6 +526,7 @@ export interface ComposeProject {
  * @throws invalid-argument `compose-file` with the fact `place`, for a malformed value
  */
 export function parseProject(merged: Tree): ComposeProject {
+  checkPortRanges(merged)
   const none = new Map<string, never>()
   const {
     name,
@@ -535,6 +537,14 @@ export function parseProject(merged: Tree): ComposeProject {
     configs = none,
   } = object({ ...FILE_KEYS, services: map(serviceOrJob) }).read(merged, '')
   return { name, services, networks, volumes, secrets, configs }
+}
+
+function checkPortRanges(merged: Tree): void {
+  const limit = createPortLimit()
+  for (const entry of Object.values(tree(merged['services'])).flatMap((service) => listed(tree(service)['ports']))) {
+    const ranges = String(tree(entry)['published'] ?? entry).matchAll(/\b(\d{1,5})-(\d{1,5})\b/g)
+    limit.spend(ranges.reduce((most, [, first, last]) => Math.max(most, Number(last) - Number(first) + 1), 0))
+  }
 }
 
 const serviceTemplates = object({

@@ -38,6 +38,13 @@ export function parseShortPort(text: string, place: string): readonly ServicePor
   }
 }
 
+/** A later entry replaces an earlier one, even if that was a part of a range. */
+export function withoutRepeatedPorts(ports: readonly ServicePort[]): readonly ServicePort[] {
+  const toKey = ({ host_ip = '0.0.0.0', published, target, protocol }: ServicePort): string =>
+    [host_ip, published, target, protocol].join(' ')
+  return [...new Map(ports.map((port) => [toKey(port), port])).values()]
+}
+
 interface ShortVolume {
   readonly type: 'bind' | 'volume'
   readonly source?: string

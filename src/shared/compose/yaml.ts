@@ -6,7 +6,7 @@ import { isAlias, isMap, isNode, isScalar, isSeq, LineCounter, parseAllDocuments
 import type { Document, Node, Pair, ScalarTag, YAMLError, YAMLMap } from 'yaml'
 import type { Allowance } from '../base/allowance.ts'
 import { invalidArgument } from '../base/errors.ts'
-import { hasInvalidBytes, invalidEncoding } from '../syntax/text.ts'
+import { hasInvalidBytes, invalidEncoding, splitLines } from '../syntax/text.ts'
 import type { Path } from './interpolate.ts'
 import { VALUE_BYTES } from './limits.ts'
 import { getOrCreate } from './maps.ts'
@@ -51,7 +51,8 @@ const INTEGER: ScalarTag = {
  * Returns the documents that are not empty.
  * @throws invalid-argument `compose-file` or `text-encoding`, with the file and line
  */
-export function parseYaml(text: string, file: string, options: YamlOptions): readonly YamlDocument[] {
+export function parseYaml(saved: string, file: string, options: YamlOptions): readonly YamlDocument[] {
+  const text = splitLines(saved).join('\n')
   const lines = new LineCounter()
   const documents = parseAllDocuments(text, {
     merge: true,
@@ -64,7 +65,7 @@ export function parseYaml(text: string, file: string, options: YamlOptions): rea
   })
   const [error] = documents.flatMap(({ errors }) => errors)
   if (error !== undefined) throw invalidArgument('compose-file', `${file}:${explain(error, text, lines)}`)
-  const reader = new Reader(file, lines, options)
+  const reader = new Reader(file, text, lines, options)
   return documents.map((document) => reader.read(document)).filter(({ value }) => value !== null)
 }
 
@@ -75,8 +76,11 @@ const UNCLOSED = /^(Missing closing|Flow \w+ in block collection)/
  * not indented further than its key. It reports the end of the line before.
  */
 function explain({ code, message, pos: [offset] }: YAMLError, text: string, lines: LineCounter): string {
+  const { line } = lines.linePos(offset)
+  if (text.slice(lines.lineStarts[line - 1], lines.lineStarts[line]).includes('\u00A0'))
+    return `${line}: this line has a no-break space, as from a web page; replace it with a plain one`
   const next = offset + text.slice(offset).search(/\S/)
-  if (next < offset || !UNCLOSED.test(message)) return `${lines.linePos(offset).line}: ${message}`
+  if (next < offset || !UNCLOSED.test(message)) return `${line}: ${message}`
   const what = code === 'MISSING_CHAR' ? 'quote' : 'bracket'
   const advice = 'close it, or if the value continues here, indent this line further than its key'
   return `${lines.linePos(next).line}: a ${what} before this line is not closed; ${advice}`
@@ -93,6 +97,7 @@ interface Tags {
 /** Reads the documents of one file, in their order. They share their anchors. */
 class Reader {
   readonly #file: string
+  readonly #text: string
   readonly #lines: LineCounter
   readonly #options: YamlOptions
   readonly #anchors = new Map<string, Node>()
@@ -101,8 +106,9 @@ class Reader {
   readonly #pairs = new Map<YAMLMap, ReadonlyMap<string, Pair>>()
   readonly #entries = new Map<YAMLMap, ReadonlyMap<string, unknown>>()
 
-  constructor(file: string, lines: LineCounter, options: YamlOptions) {
+  constructor(file: string, text: string, lines: LineCounter, options: YamlOptions) {
     this.#file = file
+    this.#text = text
     this.#lines = lines
     this.#options = options
   }
@@ -169,9 +175,11 @@ class Reader {
 
   #toScalar(node: unknown): unknown {
     if (!isScalar(node)) return null
-    const { value, source = '' } = node
-    this.#options.size.spend(source.length)
-    if (!this.#options.allowsInvalidBytes && hasInvalidBytes(source))
+    const { value, source = '', range } = node
+    // As it was written, because an escape may stand for any character.
+    const written = range ? this.#text.slice(range[0], range[1]) : ''
+    this.#options.size.spend(written.length)
+    if (!this.#options.allowsInvalidBytes && hasInvalidBytes(written))
       throw invalidEncoding(`${this.#file}:${this.#lineOf(node)}`)
     // For Docker's YAML library, a number that overflows is text. `1234e567` is more likely the id of a commit.
     return (value === Infinity || value === -Infinity) && /\d/.test(source) ? source : value
@@ -220,7 +228,8 @@ class Reader {
       const sources = isSeq(node) ? node.items.map((item) => this.#resolve(item)) : [node]
       this.#options.size.spend(sources.length)
       if (sources.every(isMap)) return sources
-      throw this.#errorAt(key, '<< merges only maps; write "NAME: value" in its anchor, instead of "- NAME=value"')
+      const advice = isSeq(node) ? ', instead of "- NAME=value"' : ', with a plain space after the colon'
+      throw this.#errorAt(key, `<< merges only maps; write "NAME: value" in its anchor${advice}`)
     })
   }
 

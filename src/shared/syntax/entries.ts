@@ -1,12 +1,12 @@
 /** Parses environment variables and host names, as flags and Compose files give them. */
 import { flagError } from './csv.ts'
-import { hasInvalidBytes, invalidEncoding } from './text.ts'
+import { hasInvalidBytes, invalidEncoding, splitLines } from './text.ts'
 
 type Variables = Readonly<Record<string, string | undefined>>
 
 /** Returns the lines of a file that are neither blank nor comments. @throws invalid-argument `text-encoding` */
 export function listEntries(text: string, file: string): readonly string[] {
-  return text.split(/\r?\n/).flatMap((line, index) => {
+  return splitLines(text).flatMap((line, index) => {
     const entry = line.trimStart()
     if (entry === '' || entry.startsWith('#')) return []
     if (hasInvalidBytes(entry)) throw invalidEncoding(`${file}:${index + 1}`)

@@ -8,6 +8,9 @@ import { invalidArgument } from '../base/errors.ts'
  */
 export const decodeText = (bytes: Uint8Array): string => legacyHookDecode(bytes)
 
+/** A carriage return alone ends a line only in a file without line feeds. Elsewhere it may belong to a name. */
+export const splitLines = (text: string): readonly string[] => text.split(text.includes('\n') ? /\r?\n/ : '\r')
+
 /** Returns whether `decodeText` has met invalid bytes in this text, or UTF-16 without a byte order mark. */
 export const hasInvalidBytes = (text: string): boolean => text.includes('\uFFFD') || text.includes('\0')
 

@@ -77,6 +77,13 @@ test('UTF-16 without a byte order mark is refused', () => {
   assert.throws(() => loadEnvironment(directory), { code: 'text-encoding' })
 })
 
+test('lines may end with a carriage return alone', () => {
+  const directory = save({ '.env': '# a\rCITY=Bonn\r', 'compose.yaml': `# a\r${COMPOSE.replaceAll('\n', '')}` })
+  assert.deepEqual(readEnvFile(join(directory, '.env'), {}), ['CITY=Bonn'])
+  assert.equal(loadEnvironment(directory)?.['A'], 'Bonn')
+  assert.ok(new IgnoreRules('# a\r.env\r').excludes('.env'))
+})
+
 test('a comment may have any bytes', () => {
   const directory = save({ '.env': Buffer.from('# Köln\nCITY=Bonn\n', 'latin1'), 'compose.yaml': COMPOSE })
   assert.deepEqual(readEnvFile(join(directory, '.env'), {}), ['CITY=Bonn'])

@@ -1,4 +1,4 @@
-/** Compose files as people write them. The expected values are those of Docker Compose 5.5, unless it refuses. */
+/** Compose files as people write them. */
 import assert from 'node:assert/strict'
 import { describe, test } from 'node:test'
 import { checkProject } from '../../../../src/shared/compose/check.ts'
@@ -110,6 +110,10 @@ describe('files are merged as in Compose', () => {
       { 'compose.yaml': web('logging: { options: { a: b } }'), 'compose.2': web('logging: { driver: local }') },
       { logging: { driver: 'local', options: { a: 'b' } } },
     ],
+    'a host has several addresses': [
+      { 'compose.yaml': web('extra_hosts: ["a=10.0.0.1,[::1]"]'), 'compose.2': web('extra_hosts: ["a:10.0.0.1"]') },
+      { extra_hosts: ['a:10.0.0.1', 'a:::1'] },
+    ],
     'an env file becomes optional': [
       { 'compose.yaml': web('env_file: a'), 'compose.2': web('env_file: [{ path: a, required: false }]') },
       {},
@@ -132,6 +136,15 @@ describe('files are merged as in Compose', () => {
     const { Services } = release({ 'compose.yaml': web('image: a, healthcheck: { test: [CMD, ok] }') + worker })
     const tests = Services.map((service) => at(service, 'Spec.TaskTemplate.ContainerSpec.Healthcheck.Test'))
     assert.deepEqual(tests, [['CMD', 'ok'], ['NONE']])
+  })
+
+  test('a port of a range is published once', () => {
+    const files = { 'compose.yaml': web('image: a, ports: [80-81:80-81]'), 'compose.2': web('ports: ["81:81"]') }
+    const ports = at(release(files), 'Services.0.Spec.EndpointSpec.Ports') as { PublishedPort: number }[]
+    assert.deepEqual(
+      ports.map(({ PublishedPort }) => PublishedPort),
+      [80, 81],
+    )
   })
 
   test('a release records a file with two documents once', () => {
@@ -167,6 +180,7 @@ describe('an error names the line and its cause', () => {
       /:6: a quote before this line is not closed; .* indent this line/,
     ],
     'a merged list': [`x-a: &a [A=1]\n${service('    environment:\n      <<: *a\n')}`, /:6: << merges only maps/],
+    'a no-break space': [service('    user:\u00A0me\n    init: true\n'), /:4: this line has a no-break space/],
     'a repeated key': [service('    image: b\n'), /:4: the key image is already defined at line 3/],
     'a template without quotes': [service('    hostname: {{.Node.ID}}\n'), /:4: a key must be a text; put quotes/],
     'a wrong key in the second document': [service(`---\n${web('nosuch: 1')}`), /:6: services.web Additional/],
@@ -177,6 +191,10 @@ describe('an error names the line and its cause', () => {
   }
   for (const [title, [text, message]] of Object.entries(CASES))
     test(title, () => assert.throws(() => release({ 'compose.yaml': text }), { message }))
+})
+
+test('an escape may stand for any character', () => {
+  assert.deepEqual(print({ 'compose.yaml': web(String.raw`user: "\0\uFFFD"`) }), { user: '\0\uFFFD' })
 })
 
 test('a volume may have a name of one letter', () => {
@@ -220,6 +238,7 @@ describe('limits', () => {
       TOO_LARGE,
     ],
     'too many services': [{ 'compose.yaml': services(1_001, 'image: a') }, /at most 1000 services/],
+    'too many ports': [{ 'compose.yaml': services(9, 'ports: [1-65535]') }, /more than 250000 ports/],
     'too many files': [{ 'compose.yaml': `include:\n${times(1_000, () => '- a')}`, a: '' }, /more than 1000 Compose/],
     'deeply nested values': [{ 'compose.yaml': `x-a: ${'['.repeat(300)}${']'.repeat(300)}` }, /nested more than 100/],
   }
