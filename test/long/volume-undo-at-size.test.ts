@@ -11,7 +11,8 @@ import { eventually, TestCluster } from '../kit/cluster.ts'
 import { Shell } from '../kit/shell.ts'
 
 const SCALE = Number(process.env['SCALE'] ?? 1)
-const DIRECTORIES = Math.ceil(500 * SCALE)
+/** The release damages the first four. */
+const DIRECTORIES = Math.max(4, Math.ceil(500 * SCALE))
 /** Each row fills a page of 8 KiB. */
 const ROWS = Math.ceil(650_000 * SCALE)
 const LIMIT = { timeout: 3_600_000 }
