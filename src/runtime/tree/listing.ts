@@ -2,7 +2,7 @@
  * Lists a tree that a container may change at any time, without opening its files. That is several times faster than
  * `entriesBelow`. A name may lead to another file by the time that the caller opens it.
  */
-import { closeSync, constants, opendirSync, type Stats } from 'node:fs'
+import { closeSync, constants, openSync, type Stats } from 'node:fs'
 import { constants as osConstants } from 'node:os'
 import { setImmediate } from 'node:timers/promises'
 import { unlessErrno } from '../../shared/base/errors.ts'
@@ -14,8 +14,8 @@ import { PATH_MAX } from './syscalls.ts'
 const STATX_FLAGS = 0x100 | 0x800
 const STATX_BASIC_STATS = 0x7ff
 const NAME_MAX = 255
-/** After this many entries, other work can run. */
-const ENTRIES_PER_LIST = 64
+/** The layout of `linux_dirent64`. */
+const DIRENT = { lengthOffset: 16, nameOffset: 19 }
 
 /** The part of `Stats` that a listing has. */
 export type FileFacts = Pick<
@@ -30,6 +30,8 @@ export interface ListedEntry {
   readonly stats: FileFacts
 }
 
+/** Holds the entries of one list, at most 170. Between two lists, other work can run. */
+const direntBuffer = Buffer.alloc(4_096)
 const nameBuffer = Buffer.alloc(NAME_MAX + 1)
 const statxBuffer = Buffer.alloc(256)
 const readLong = (offset: number): number =>
@@ -75,21 +77,33 @@ export function statEntry(directory: number, name: string): FileFacts | undefine
   throw systemError('statx', name, number)
 }
 
+/** Returns the next names of an open directory, or undefined at its end. Node's `Dir` is slower. */
+function readNames(fd: number): string[] | undefined {
+  const length = libc.getdents64(fd, direntBuffer, direntBuffer.length)
+  // The directory may have been deleted after it was opened.
+  if (length === 0 || (length < 0 && errno() === osConstants.errno.ENOENT)) return undefined
+  if (length < 0) throw systemError('getdents64', `descriptor ${fd}`)
+  const text = direntBuffer.toString('latin1', 0, length)
+  const names: string[] = []
+  for (let at = 0; at < length; at += direntBuffer.readUInt16LE(at + DIRENT.lengthOffset)) {
+    const name = text.slice(at + DIRENT.nameOffset, text.indexOf('\0', at + DIRENT.nameOffset))
+    if (name !== '.' && name !== '..') names.push(name)
+  }
+  return names
+}
+
 /** Yields the names in an open directory as byte strings, in short lists. Each list is sorted. */
 export async function* listNames(directory: number): AsyncGenerator<readonly string[]> {
-  // The directory may have been deleted after it was opened.
-  const options = { encoding: 'latin1', bufferSize: ENTRIES_PER_LIST } as const
-  using entries = unlessErrno(['ENOENT'], () => opendirSync(`/proc/self/fd/${directory}`, options))
-  if (entries === undefined) return
-  let names: string[] = []
-  for (let entry = entries.readSync(); entry !== null; entry = entries.readSync()) {
-    if (names.push(entry.name) < ENTRIES_PER_LIST) continue
-    yield names.sort()
-    names = []
-    await setImmediate()
+  const fd = unlessErrno(['ENOENT'], () => openSync(`/proc/self/fd/${directory}`, constants.O_DIRECTORY))
+  if (fd === undefined) return
+  try {
+    for (let names = readNames(fd); names !== undefined; names = readNames(fd)) {
+      yield names.sort()
+      await setImmediate()
+    }
+  } finally {
+    closeSync(fd)
   }
-  yield names.sort()
-  await setImmediate()
 }
 
 /**

@@ -36,6 +36,7 @@ function onPool<Arguments extends readonly unknown[]>(prototype: string): Call<A
 type MountArguments = [source: string | null, target: string, type: string | null, flags: number, data: string | null]
 const MOUNT =
   'int mount(const char *source, const char *target, const char *type, unsigned long flags, const char *data)'
+const LSEEK = 'int64_t lseek(int fd, int64_t offset, int whence)'
 
 export const libc = {
   // Processes.
@@ -81,6 +82,7 @@ export const libc = {
   statx: declare<[number, Path, number, number, Bytes]>(
     'int statx(int directory, const void *path, int flags, unsigned int mask, void *result)',
   ),
+  getdents64: declare<[number, Bytes, number]>('intptr_t getdents64(int fd, void *entries, size_t size)'),
   linkat: declare<[number, string, number, Path, number]>(
     'int linkat(int from, const char *source, int to, const void *target, int flags)',
   ),
@@ -92,7 +94,8 @@ export const libc = {
     'int utimensat(int directory, const char *path, const int64_t *times, int flags)',
   ),
   futimens: declare<[number, bigint[]]>('int futimens(int fd, const int64_t *times)'),
-  lseek: declare<Numbers<3>>('int64_t lseek(int fd, int64_t offset, int whence)'),
+  lseek: declare<Numbers<3>>(LSEEK),
+  lseekOnPool: onPool<Numbers<3>>(LSEEK),
   flistxattr: declare<[number, Bytes | null, number]>('intptr_t flistxattr(int fd, void *names, size_t size)'),
   listxattr: declare<[string, Bytes | null, number]>('intptr_t listxattr(const char *path, void *names, size_t size)'),
   getxattr: declare<[string, Path, Bytes | null, number]>(
