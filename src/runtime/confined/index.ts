@@ -16,6 +16,6 @@ export type { FilePrivileges, SandboxPrivileges, SandboxSpec, SandboxMount } fro
 export { openAlone, ownDirectory } from './directories.ts'
 export { prepareSandbox } from './launcher.ts'
 export { NODE_MIN_MEMORY_BYTES, readSpareMemory, wasKilled } from './memory.ts'
-export { canAnyUserRunNode, NODE_MOUNTS } from './host-files.ts'
+export { canAnyUserRunNode, isInstalled, NODE_MOUNTS } from './host-files.ts'
 export { choosePrivileges, openSandboxNamespaces, type FileOwners } from './privileges.ts'
 export { runConfined, runConfinedToEnd, type ConfinedProgram, type ConfinedRequest } from './run.ts'

@@ -26,6 +26,7 @@ import { SerialQueue } from '../../../shared/base/lifecycle.ts'
 import { runProgram, type ProgramResult } from '../../../shared/base/program.ts'
 import {
   asUser,
+  isInstalled,
   runConfined,
   runConfinedToEnd,
   WRITE_FILES,
@@ -66,7 +67,7 @@ const INHERITED = /^(SSL_CERT_(FILE|DIR)|(https?|no)_proxy)$/i
  * @throws failed-precondition `program-missing`; unavailable `backup-target`
  */
 export async function startRclone(address: TargetAddress, target: BackupTarget): Promise<RestServer> {
-  await run(OFFLINE, ['rclone', 'version'])
+  if (!isInstalled('rclone')) throw programMissing('rclone')
   const sandbox = await createConfinement(address, target)
   const root = address.kind === 'directory' ? HOST + address.path : `:${address.kind}:${address.path}`
   const stop = new AbortController()
@@ -254,12 +255,15 @@ function start(sandbox: Confinement, command: readonly string[], input = ''): Pr
   return runConfinedToEnd({ ...sandbox, command }, { input, timeoutMs: TARGET_SILENCE_MS, anyExitCode: true })
 }
 
+const programMissing = (program: string): Error =>
+  failedPrecondition('program-missing', `this backup target needs ${program} on every manager`)
+
 async function toOutput(program: string, running: Promise<ProgramResult>): Promise<string> {
   const { exitCode, stdout, stderr } = await running.catch((error: unknown) => {
     if (isMachineError(error))
       throw unavailable('backup-target', `the manager cannot run ${program}: ${messageOf(error)}`)
     throw hasCode(error, 'program-missing')
-      ? failedPrecondition('program-missing', `this backup target needs ${program} on every manager`)
+      ? programMissing(program)
       : unavailable('backup-target', `${program} failed: it does not respond`)
   })
   if (exitCode === 0) return stdout.trim()
