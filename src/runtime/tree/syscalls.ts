@@ -122,12 +122,11 @@ export function setTimes(fd: number, accessedNs: bigint, changedNs: bigint): voi
  */
 export function nextData(fd: number, offset: number): { readonly start: number; readonly end: number } | undefined {
   const start = libc.lseek(fd, offset, SEEK_DATA)
-  if (start < 0) {
-    const error = systemError('lseek', `descriptor ${fd}`)
-    if (error.code === 'ENXIO') return undefined
-    throw error
-  }
-  return { start, end: libc.lseek(fd, start, SEEK_HOLE) }
+  const end = start < 0 ? start : libc.lseek(fd, start, SEEK_HOLE)
+  if (end >= 0) return { start, end }
+  const error = systemError('lseek', `descriptor ${fd}`)
+  if (error.code === 'ENXIO') return undefined
+  throw error
 }
 
 /**

@@ -27,6 +27,7 @@ const PATH_AT = { directory: 0, path: 1 }
 export const SYSTEM_CALLS: Readonly<Record<number, SystemCall>> = {
   0: { name: 'read', error: 'EIO', subject: FILE },
   1: { name: 'write', error: 'ENOSPC', subject: FILE },
+  8: { name: 'seek', error: 'EIO', subject: FILE },
   16: { name: 'ioctl', error: 'EIO', subject: FILE },
   17: { name: 'read', error: 'EIO', subject: FILE }, // pread64
   18: { name: 'write', error: 'ENOSPC', subject: FILE }, // pwrite64
@@ -51,16 +52,22 @@ export const SYSTEM_CALLS: Readonly<Record<number, SystemCall>> = {
   88: { name: 'symlink', error: 'ENOSPC', subject: { path: 1 } },
   89: { name: 'readlink', error: 'EIO', subject: PATH },
   90: { name: 'chmod', error: 'EIO', subject: PATH },
+  91: { name: 'chmod', error: 'EIO', subject: FILE },
   92: { name: 'chown', error: 'EIO', subject: PATH },
+  93: { name: 'chown', error: 'EIO', subject: FILE },
   137: { name: 'statfs', error: 'EIO', subject: PATH },
   165: { name: 'mount', error: 'ENOMEM', subject: { path: 1 } },
   166: { name: 'umount', error: 'EBUSY', subject: PATH },
+  188: { name: 'setxattr', error: 'ENOSPC', subject: PATH },
+  191: { name: 'getxattr', error: 'EIO', subject: PATH },
+  194: { name: 'listxattr', error: 'EIO', subject: PATH },
   217: { name: 'readdir', error: 'EIO', subject: FILE }, // getdents64
   254: { name: 'inotify_add_watch', error: 'ENOSPC', subject: { path: 1 } },
   257: { name: 'open', error: 'EIO', subject: PATH_AT },
   258: { name: 'mkdir', error: 'ENOSPC', subject: PATH_AT },
   262: { name: 'stat', error: 'EIO', subject: PATH_AT }, // newfstatat
   263: { name: 'unlink', error: 'EIO', subject: PATH_AT },
+  265: { name: 'link', error: 'ENOSPC', subject: { directory: 2, path: 3 } },
   272: { name: 'unshare', error: 'ENOMEM' },
   285: { name: 'fallocate', error: 'ENOSPC', subject: FILE },
   293: { name: 'pipe', error: 'EMFILE' },
@@ -68,6 +75,7 @@ export const SYSTEM_CALLS: Readonly<Record<number, SystemCall>> = {
   306: { name: 'syncfs', error: 'EIO', subject: FILE },
   308: { name: 'setns', error: 'ENOMEM' },
   316: { name: 'rename', error: 'ENOSPC', subject: { directory: 2, path: 3 } },
+  326: { name: 'copy_file_range', error: 'ENOSPC', subject: FILE },
   332: { name: 'stat', error: 'EIO', subject: PATH_AT }, // statx
   428: { name: 'open_tree', error: 'ENOMEM', subject: PATH_AT },
   429: { name: 'move_mount', error: 'ENOMEM', subject: { directory: 2, path: 3 } },
