@@ -16,13 +16,16 @@ import {
   listTree,
   OPEN_DIRECTORY,
   OPEN_PATH,
+  openContent,
   openInRoot,
   PATH_MAX,
   sealTree,
   type FileFacts,
+  type TreeEntry,
   RESOLVE_BENEATH,
   RESOLVE_NO_SYMLINKS,
 } from '../tree/index.ts'
+import { awaitWrite } from './file-io.ts'
 
 /** The start of a pass, by the source's clock. */
 export interface PassMark {
@@ -31,7 +34,7 @@ export interface PassMark {
   readonly bootMs: number
 }
 
-/** Covers the coarse clock of file times, and writes that had begun before the mark. */
+/** Covers the coarse clock of file times. */
 const MARGIN_MS = 2_000
 /** The modification time of an outdated copy, in seconds. Unlike 0, no real file is likely to have it. */
 const OUTDATED_TIME = 86_400.123
@@ -58,7 +61,10 @@ export function toSinceMs(mark: PassMark | undefined, clock: Clock): number {
   return isUsable ? mark.wallMs - MARGIN_MS : -Infinity
 }
 
-/** Yields the paths of the regular files that may have changed since the mark, as byte strings. */
+/**
+ * Yields the paths of the regular files that may have changed since the mark, as byte strings. Call it after the mark of
+ * the next pass: it waits for the writes that are older than that mark, because no later list has their files.
+ */
 export async function* changedFiles(
   directory: string,
   mark: PassMark | undefined,
@@ -69,10 +75,15 @@ export async function* changedFiles(
   // Renaming a directory gives all files below it other paths, but sets only the times of the directory and its parent.
   const changedDirectories = new Set(fstatSync(root.fd).ctimeMs >= sinceMs ? [''] : [])
   let renamed: string | undefined
-  for await (const { path, stats } of entriesBelow(root.fd)) {
+  for await (const { path, fd, stats } of entriesBelow(root.fd)) {
     if (renamed !== undefined && !path.startsWith(renamed)) renamed = undefined
     const hasChanged = stats.ctimeMs >= sinceMs
-    if (stats.isFile() && (hasChanged || renamed !== undefined)) yield path
+    if (stats.isFile() && (hasChanged || renamed !== undefined)) {
+      using opened = new DisposableStack()
+      const content = openUnlessLeased({ fd }, opened)
+      if (content !== undefined) await awaitWrite(content, stats.size)
+      yield path
+    }
     if (!stats.isDirectory() || !hasChanged || renamed !== undefined) continue
     if (changedDirectories.has(path.slice(0, path.lastIndexOf('/') + 1))) renamed = `${path}/`
     else changedDirectories.add(`${path}/`)
@@ -125,6 +136,10 @@ export function openExisting(root: number, path: string): number | undefined {
     ),
   )
 }
+
+/** Returns undefined if a process holds a lease on the file. */
+export const openUnlessLeased = ({ fd }: Pick<TreeEntry, 'fd'>, opened: DisposableStack): number | undefined =>
+  unlessErrno(['EAGAIN'], () => opened.adopt(openContent(fd), closeSync))
 
 export const allocatedBytes = ({ blocks }: FileFacts): number => blocks * SECTOR_BYTES
 

@@ -1,6 +1,6 @@
 /**
  * Remembers which version of each file a copy has. A version is an inode with its change time (ctime), which every
- * change sets, and no program can choose. Pure.
+ * change sets, and no program can choose. It includes the size, because a long write appends without a new time. Pure.
  *
  * This is a hash table with linear probing. It needs 16 bytes for each slot, where a `Map` of paths would need 150.
  */
@@ -13,7 +13,7 @@ const MAX_LOAD = 0.75
 /** The key of an unused slot, and the version of a forgotten path. No hash has this value. */
 const NONE = 0
 
-type Version = Pick<FileFacts, 'ino' | 'ctimeMs'>
+type Version = Pick<FileFacts, 'ino' | 'ctimeMs' | 'size'>
 
 export class CopiedVersions {
   /** Pairs of the hash of a path and the hash of its version. */
@@ -28,6 +28,12 @@ export class CopiedVersions {
   }
 
   encode(): Uint8Array {
+    const pairs = this.#listPairs()
+    return new Uint8Array(pairs.buffer, 0, pairs.byteLength)
+  }
+
+  /** Leaves out the forgotten paths. */
+  #listPairs(): Float64Array {
     const pairs = new Float64Array(2 * this.#used)
     let length = 0
     for (let at = 0; at < this.#slots.length; at += 2) {
@@ -36,7 +42,7 @@ export class CopiedVersions {
       pairs[length + 1] = this.#slots[at + 1] ?? NONE
       length += 2
     }
-    return new Uint8Array(pairs.buffer, 0, 8 * length)
+    return pairs.subarray(0, length)
   }
 
   has(path: string, version: Version): boolean {
@@ -55,7 +61,7 @@ export class CopiedVersions {
 
   #set(key: number, version: number): void {
     const isFull = (): boolean => this.#used >= (this.#slots.length / 2) * MAX_LOAD
-    if (isFull() && this.#slots.length < 2 * MAX_SLOTS) this.#rebuild(this.#slots)
+    if (isFull() && this.#slots.length < 2 * MAX_SLOTS) this.#rebuild(this.#listPairs())
     const at = this.#find(key)
     if (this.#slots[at] === NONE) {
       if (isFull()) return
@@ -65,9 +71,9 @@ export class CopiedVersions {
     this.#slots[at + 1] = version
   }
 
-  /** Replaces the table with one that has room for all pairs. */
+  /** Replaces the table with one that has room for all pairs, and for half as many again. */
   #rebuild(pairs: Float64Array): void {
-    const slots = 2 ** Math.ceil(Math.log2(pairs.length / 2 / MAX_LOAD + MIN_SLOTS))
+    const slots = 2 ** Math.ceil(Math.log2((1.5 * (pairs.length / 2)) / MAX_LOAD + MIN_SLOTS))
     this.#slots = new Float64Array(2 * Math.min(slots, MAX_SLOTS))
     this.#used = 0
     for (let at = 0; at < pairs.length; at += 2) {
@@ -86,16 +92,17 @@ export class CopiedVersions {
   }
 }
 
-const numbers = new Float64Array(3)
+const numbers = new Float64Array(4)
 const words = new Uint32Array(numbers.buffer)
 
 const hashPath = (path: string): number => hashWords(path.length, (at) => path.charCodeAt(at))
 
 /** Includes the path, so that two paths with the same key only displace each other. */
-function hashVersion(key: number, { ino, ctimeMs }: Version): number {
+function hashVersion(key: number, { ino, ctimeMs, size }: Version): number {
   numbers[0] = key
   numbers[1] = ino
   numbers[2] = ctimeMs
+  numbers[3] = size
   return hashWords(words.length, (at) => words[at] ?? 0)
 }
 

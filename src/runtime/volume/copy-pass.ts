@@ -19,13 +19,17 @@ import { isLargeFile } from './blocks.ts'
 import { openExisting } from './changed-files.ts'
 import type { CopiedVersions } from './copied-versions.ts'
 import type { CopyBudget } from './copy-budget.ts'
-import { uncopyable, type FileCopier, type WriteContent } from './file-copy.ts'
+import { prefetchFile, uncopyable, type FileCopier, type WriteContent } from './file-copy.ts'
 import type { PassOptions } from './rsync.ts'
 
 /** The rsync of a restore needs a few bytes of its own in a path. */
 const MAX_PATH_BYTES = PATH_MAX - 16
 /** The memory for the files of which a pass has seen some names, but not all. Beyond it, the pass fails. */
 const LINK_MEMORY = { maxBytes: 200e6, bytesPerFile: 150 }
+/** The limit of ext4 for the names of one file. Btrfs allows a few more. */
+const MAX_LINKS = 65_000
+/** Small files are copied on this thread. After this time, other work can run. */
+const MAX_BLOCKED_MS = 5
 
 export type FileAction = 'copy' | 'copy-if-different' | WriteContent
 
@@ -83,6 +87,7 @@ export class CopyPass {
   readonly #linked = new Map<string, LinkedCopy>()
   #linkedBytes = 0
   #targetRoot = -1
+  #yieldedAtMs = -Infinity
 
   constructor(parts: PassParts) {
     this.#parts = parts
@@ -105,15 +110,28 @@ export class CopyPass {
     for await (const names of listNames(source)) {
       signal.throwIfAborted()
       this.entries += names.length
-      for (const name of names) {
-        const listed = statEntry(source, name)
-        const isPlain = listed?.nlink === 1 && !listed.isDirectory()
-        if (!isPlain || !this.#isCurrent(directory, name, listed)) await this.#updateEntry(directory, name)
-      }
+      for (const name of names.filter((each) => this.#needsVisit(directory, each)))
+        await this.#updateEntry(directory, name)
     }
     if (!directory.isTouched) return
     copyExactAttributes(source, target, privileged)
     this.#remember(prefix, stats)
+  }
+
+  /**
+   * Also starts to read a changed file. The disk then fetches the files of a list together, which is many times faster
+   * than one after the other.
+   */
+  #needsVisit(directory: OpenDirectory, name: string): boolean {
+    const { budget, clock } = this.#parts
+    const listed = statEntry(directory.source, name)
+    if (listed?.nlink !== 1 || listed.isDirectory()) return true
+    if (this.#isCurrent(directory, name, listed)) return false
+    if (budget !== undefined) return true
+    const startMs = clock.monotonicMs()
+    prefetchFile(directory.source, name)
+    this.contentMs += clock.monotonicMs() - startMs
+    return true
   }
 
   #isCurrent({ target, prefix, checksCopies }: OpenDirectory, name: string, stats: FileFacts): boolean {
@@ -191,13 +209,17 @@ export class CopyPass {
     const key = `${stats.dev}/${stats.ino}/${stats.ctimeMs}`
     const first = this.#linked.get(key)
     if (first !== undefined && (await this.#link(directory, name, first))) {
-      this.#remember(path, stats)
+      // A directory that is renamed during the pass can be listed twice. The first path may then have another file.
+      if (this.#parts.versions.has(first.path, stats)) this.#remember(path, stats)
       first.unseenNames -= 1
       if (first.unseenNames > 0) return
       this.#linked.delete(key)
       this.#linkedBytes -= first.path.length + LINK_MEMORY.bytesPerFile
       return
     }
+    // Each point adds all names to a copy that it shares.
+    const links = statEntry(directory.target, name)?.nlink ?? 0
+    if (links > stats.nlink && links + stats.nlink > MAX_LINKS) await this.#remove(directory, name)
     const copy = (await this.#updateFile(directory, name, entry)) ? statEntry(directory.target, name) : undefined
     if (copy === undefined) return
     this.#linked.set(key, { path, ino: copy.ino, unseenNames: stats.nlink - 1 })
@@ -230,10 +252,16 @@ export class CopyPass {
     if (stats.isFile()) await this.#writeFile(directory.target, entry, action, isBusy)
     else await this.#writeSpecialFile(directory.target, name, entry)
     this.#remember(path, stats)
-    // A small file is copied on this thread.
-    await setImmediate()
+    await this.#yieldIfDue()
     this.contentMs += parts.clock.monotonicMs() - startMs
     return true
+  }
+
+  async #yieldIfDue(): Promise<void> {
+    const { clock } = this.#parts
+    if (clock.monotonicMs() - this.#yieldedAtMs < MAX_BLOCKED_MS) return
+    await setImmediate()
+    this.#yieldedAtMs = clock.monotonicMs()
   }
 
   async #writeFile(parent: number, entry: TreeEntry, action: FileAction, isBusy: boolean): Promise<void> {

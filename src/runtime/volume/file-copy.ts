@@ -3,18 +3,21 @@ import { closeSync, constants, fstatSync, ftruncate, openSync } from 'node:fs'
 import { basename } from 'node:path'
 import { promisify } from 'node:util'
 import { sleep, type Clock } from '../../shared/base/clock.ts'
-import { failedPrecondition, unlessErrno } from '../../shared/base/errors.ts'
+import { failedPrecondition } from '../../shared/base/errors.ts'
 import { toPlainText } from '../../shared/base/safe-text.ts'
 import { copyContent, copyExactAttributes, hasSameAttributes, openContent, openEntry } from '../tree/index.ts'
 import { removeEntry, statEntry, toText, within } from '../tree/index.ts'
 import type { TreeEntry } from '../tree/index.ts'
 import { blocksOf, ChunkReader, createReader } from './blocks.ts'
-import { allocatedBytes } from './changed-files.ts'
-import { readFully, writeFully, type WriteBytes } from './file-io.ts'
+import { allocatedBytes, openUnlessLeased } from './changed-files.ts'
+import { awaitWrite, readFully, writeFully, type WriteBytes } from './file-io.ts'
+import { startReading } from './page-cache.ts'
 import type { ReadChunks, ReadOptions } from './blocks.ts'
 
 /** The kernel breaks a lease after 45 s, but its holder can take another one. */
 const LEASE = { pollMs: 20, maxWaitMs: 60_000 }
+/** For the rest of a file, the kernel's own readahead is enough. */
+const PREFETCHED_BYTES = 128 << 10
 const MAX_SHOWN_PATH_LENGTH = 120
 
 export const truncateFile = promisify(ftruncate)
@@ -47,8 +50,8 @@ export class FileCopier {
     const found = openEntry(parent, basename(entry.path))
     if (found === undefined || !fstatSync(opened.adopt(found, closeSync)).isFile()) return false
     const copy = opened.adopt(openContent(found), closeSync)
-    const source = openUnlessLeased(entry, opened)
-    if (source === undefined || !hasSameAttributes(source, copy)) return false
+    const source = await this.#openSource(entry, opened, options.signal)
+    if (!hasSameAttributes(source, copy)) return false
     let isEqual = true
     const readSource = this.#open(source, entry, options)
     const readCopy = createReader(copy, entry.stats.size, { budget: options.budget })
@@ -72,7 +75,7 @@ export class FileCopier {
   ): Promise<void> {
     using opened = new DisposableStack()
     const name = basename(entry.path)
-    const source = openUnlessLeased(entry, opened) ?? (await this.#awaitLease(entry, opened, options.signal))
+    const source = await this.#openSource(entry, opened, options.signal)
     const present = statEntry(parent, name)
     const isReusable = writeContent !== undefined && present?.isFile() === true && present.nlink === 1
     if (present !== undefined && !isReusable) await removeEntry(parent, name)
@@ -96,6 +99,12 @@ export class FileCopier {
     copyExactAttributes(source, copy, options.privileged)
   }
 
+  async #openSource(entry: TreeEntry, opened: DisposableStack, signal: AbortSignal): Promise<number> {
+    const source = openUnlessLeased(entry, opened) ?? (await this.#awaitLease(entry, opened, signal))
+    await awaitWrite(source, entry.stats.size)
+    return source
+  }
+
   /** Each attempt to open the file asks the holder of the lease to give it up. */
   async #awaitLease(entry: TreeEntry, opened: DisposableStack, signal: AbortSignal): Promise<number> {
     const deadlineMs = this.#clock.monotonicMs() + LEASE.maxWaitMs
@@ -117,9 +126,14 @@ export class FileCopier {
   }
 }
 
-/** Returns undefined if a process holds a lease on the file. */
-export const openUnlessLeased = ({ fd }: Pick<TreeEntry, 'fd'>, opened: DisposableStack): number | undefined =>
-  unlessErrno(['EAGAIN'], () => opened.adopt(openContent(fd), closeSync))
+/** Lets the disk fetch the start of a file that will soon be copied. Does nothing for other entries. */
+export function prefetchFile(directory: number, name: string): void {
+  using opened = new DisposableStack()
+  const fd = openEntry(directory, name)
+  if (fd === undefined || !fstatSync(opened.adopt(fd, closeSync)).isFile()) return
+  const source = openUnlessLeased({ fd }, opened)
+  if (source !== undefined) startReading(source, { position: 0, length: PREFETCHED_BYTES })
+}
 
 /** @param path a hostile byte string */
 export function formatPath(path: string): string {

@@ -5,6 +5,7 @@ const PROT_READ = 1
 const MAP_SHARED = 1
 const MAP_FAILED = -1
 const POSIX_FADV_RANDOM = 1
+const POSIX_FADV_WILLNEED = 3
 const POSIX_FADV_DONTNEED = 4
 /** SYNC_FILE_RANGE_WAIT_BEFORE, _WRITE and _WAIT_AFTER. */
 const WRITE_AND_WAIT = 7
@@ -58,6 +59,11 @@ export class CachedPages {
 /** Makes reads of this descriptor fetch only their own range, unless another reader has begun a readahead there. */
 export function disableReadahead(fd: number): void {
   libc.fadvise(fd, 0, 0, POSIX_FADV_RANDOM)
+}
+
+/** Starts to read a range into the page cache, without waiting for the disk. */
+export function startReading(fd: number, { position, length }: FileRange): void {
+  libc.fadvise(fd, position, length, POSIX_FADV_WILLNEED)
 }
 
 /** Removes clean pages from the page cache. A length of 0 reaches to the end of the file. */

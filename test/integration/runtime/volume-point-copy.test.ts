@@ -5,13 +5,14 @@
 import assert from 'node:assert/strict'
 import { execFile, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { after, test } from 'node:test'
 import { promisify } from 'node:util'
 import * as fc from 'fast-check'
 import {
+  changedFiles,
   CopyBudget,
   copyKeptData,
   equalsKeptData,
@@ -21,6 +22,7 @@ import {
 } from '../../../src/runtime/volume/index.ts'
 import type { KeptData } from '../../../src/runtime/volume/index.ts'
 import { systemClock } from '../../../src/shared/base/clock.ts'
+import { DESCRIBE } from '../../kit/describe-files.ts'
 
 const root = mkdtempSync(join(tmpdir(), 'point-copy-'))
 after(() => rmSync(root, { recursive: true }))
@@ -31,12 +33,6 @@ const budget = new CopyBudget(clock)
 
 const sh = async (cwd: string, script: string): Promise<string> =>
   (await promisify(execFile)('bash', ['-c', `${script}\nsleep 0.05`], { cwd, encoding: 'latin1' })).stdout
-
-const DESCRIBE = `
-  find . -printf '%p %y %m %U:%G %n %T@ %l\\n' | sort
-  find . -type f -print0 | sort -z | xargs -r0 md5sum
-  find . ! -type d -print0 | sort -z | xargs -r0 stat -c %i | awk '!($1 in first) { first[$1] = NR } { print first[$1] }'
-  find . -print0 | sort -z | xargs -0 getfattr -h -d -m - -e hex`
 
 function createDirectory(): string {
   const path = join(mkdtempSync(join(root, 'directory-')), '_data')
@@ -299,4 +295,55 @@ for line in sys.stdin.buffer: pages[0:3] = line[0:3]; print(flush=True)`
     point = await takePoint(source, point)
     assert.equal(await describeRestored(point), await sh(source, DESCRIBE))
   }
+})
+
+/** Writes zeros to `slow` from memory whose first access hangs (userfaultfd), until the file in argv[2] exists. */
+const WRITE_SLOWLY = `import ctypes, fcntl, mmap, os, platform, struct, sys, threading, time
+faults = ctypes.CDLL(None).syscall({'x86_64': 323, 'aarch64': 282}[platform.machine()], 0)
+pages = mmap.mmap(-1, 4096, mmap.MAP_PRIVATE)
+fcntl.ioctl(faults, 0xc018aa3f, struct.pack('3Q', 0xaa, 0, 0))
+fcntl.ioctl(faults, 0xc020aa00, struct.pack('4Q', ctypes.addressof(ctypes.c_char.from_buffer(pages)), 4096, 1, 0))
+before = os.stat('slow').st_ctime_ns
+threading.Thread(target=os.pwrite, args=(os.open('slow', os.O_WRONLY), pages, int(sys.argv[1]))).start()
+while os.stat('slow').st_ctime_ns == before: time.sleep(0.01)
+time.sleep(0.1); print(flush=True)
+while not os.path.exists(sys.argv[2]): time.sleep(0.01)
+time.sleep(0.5); os.close(faults)`
+
+for (const [kind, size, position] of [
+  ['overwrites a small file', 5_000, 0],
+  ['appends to a small file', 5_000, 5_000],
+  ['overwrites a large file', 2_000_000, 0],
+] as const)
+  test(`a point has all of a write that began long before it, and ${kind}`, async () => {
+    const source = createDirectory()
+    await sh(source, `touch copied-first; head -c ${size} /dev/urandom > slow`)
+    const copy = new PointCopy(source, createDirectory(), clock)
+    const args = ['-c', WRITE_SLOWLY, String(position), join(copy.target, 'copied-first')]
+    using writer = spawn('python3', args, { cwd: source })
+    const exited = once(writer, 'exit')
+    await once(writer.stdout, 'data')
+    await copy.pass({ live: true, signal })
+    assert.deepEqual(await exited, [0, null])
+    assert.equal(await describeRestored(await finishPoint(copy)), await sh(source, DESCRIBE))
+  })
+
+test('the list of changes for a move waits for a write that is in progress', async () => {
+  const source = createDirectory()
+  await sh(source, 'echo old > slow')
+  using writer = spawn('python3', ['-c', WRITE_SLOWLY, '0', source], { cwd: source })
+  await once(writer.stdout, 'data')
+  assert.deepEqual(await Array.fromAsync(changedFiles(source, undefined, clock)), ['slow'])
+  assert.deepEqual(readFileSync(join(source, 'slow')), Buffer.alloc(4096))
+})
+
+test('a point is made although the points before have used up the links of a file', async () => {
+  const source = createDirectory()
+  const link = (count: number, prefix: string): string =>
+    `python3 -Sc "import os; [os.link('0', f'${prefix}{n}') for n in range(1, ${count})]"`
+  await sh(source, `echo same > 0; ${link(100, '')}`)
+  const first = await takePoint(source)
+  // These links stand for those of 648 other points.
+  await sh(first.path, `mkdir ../others; ${link(64_802, '../others/')}`)
+  assert.equal(await describeRestored(await takePoint(source, first)), await sh(source, DESCRIBE))
 })
