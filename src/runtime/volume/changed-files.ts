@@ -62,8 +62,8 @@ export function toSinceMs(mark: PassMark | undefined, clock: Clock): number {
 }
 
 /**
- * Yields the paths of the regular files that may have changed since the mark, as byte strings. Call it after the mark of
- * the next pass: it waits for the writes that are older than that mark, because no later list has their files.
+ * Yields the paths of the regular files that may have changed since the mark, as byte strings. Call it after the mark
+ * of the next pass: it waits for the writes that are older than that mark, because no later list has their files.
  */
 export async function* changedFiles(
   directory: string,
