@@ -323,6 +323,7 @@ const SIBLINGS = {
   },
   'manager/stacks': {
     images: [],
+    'releases/planning': ['images', 'stops'],
     'releases/running': ['images', 'stops'],
     releases: ['images'],
     git: ['releases'],
