@@ -6,6 +6,7 @@ import { MembershipService } from '../../proto/gen/membership.ts'
 import { NodeRole, NodeState, type Cluster, type Node, type NodeStatus } from '../../proto/gen/objects.ts'
 import { VolumesService } from '../../proto/gen/volumes.ts'
 import type { Clock } from '../shared/base/clock.ts'
+import { LIMITS } from '../shared/base/limits.ts'
 import { messageOf } from '../shared/base/errors.ts'
 import type { Faults } from '../shared/base/faults.ts'
 import type { Startable } from '../shared/base/lifecycle.ts'
@@ -356,8 +357,10 @@ class ComposedManager implements Manager {
     })
     const { snapshotInterval = 0, logEntriesForSlowFollowers = 0 } = cluster?.spec?.raft ?? {}
     this.raft.tune({
-      ...(snapshotInterval > 0 ? { snapshotEntries: snapshotInterval } : {}),
-      ...(logEntriesForSlowFollowers > 0 ? { keptEntries: logEntriesForSlowFollowers } : {}),
+      ...(snapshotInterval > 0 ? { snapshotEntries: Math.min(snapshotInterval, LIMITS.logEntries) } : {}),
+      ...(logEntriesForSlowFollowers > 0
+        ? { keptEntries: Math.min(logEntriesForSlowFollowers, LIMITS.logEntries) }
+        : {}),
     })
   }
 

@@ -19,6 +19,7 @@ import { parseArgs } from 'node:util'
 import { ControlService } from '../../proto/gen/control.ts'
 import { ServiceSpec } from '../../proto/gen/objects.ts'
 import { callUnary } from '../../src/manager/rpc/index.ts'
+import { LIMITS } from '../../src/shared/base/limits.ts'
 import { peakRssOf, pssOf } from './kit/memory-of.ts'
 import { ManagerProcesses } from './kit/managers.ts'
 import { median, print, row, type Row } from './kit/rows.ts'
@@ -35,18 +36,24 @@ const PING_MS = 5
 const PINGS_AT_REST = 400
 const SNAPSHOTS = 5
 
-async function fill(managers: ManagerProcesses): Promise<void> {
-  const spec = ServiceSpec.fromPartial({
-    annotations: { name: 'large' },
+function toSpec(name: string, replicas: number): ServiceSpec {
+  return ServiceSpec.fromPartial({
+    annotations: { name },
     task: {
       runtime: {
         $case: 'container',
         value: { image: 'busybox', env: Array.from({ length: 20 }, (_, at) => `KEY${at}=value`) },
       },
     },
-    mode: { mode: { $case: 'replicated', value: { replicas: tasks } } },
+    mode: { mode: { $case: 'replicated', value: { replicas } } },
   })
-  await callUnary(managers.first.local, ControlService.createService, { spec }, { timeoutMs: 60_000 })
+}
+
+async function fill(managers: ManagerProcesses): Promise<void> {
+  for (let created = 0; created < tasks; created += LIMITS.tasksOfService) {
+    const spec = toSpec(`large${created}`, Math.min(tasks - created, LIMITS.tasksOfService))
+    await callUnary(managers.first.local, ControlService.createService, { spec }, { timeoutMs: 60_000 })
+  }
   let committed = 0
   let sinceMs = performance.now()
   for (;;) {

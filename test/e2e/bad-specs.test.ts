@@ -39,6 +39,8 @@ const CREATIONS: readonly [string, readonly string[], RegExp][] = [
     ['--name', 'bad', '--constraint', 'nodelabels.disk==ssd'],
     /unknown constraint key 'nodelabels\.disk'/,
   ],
+  ['a billion replicas', ['--name', 'bad', '--replicas', '1000000000'], /too many replicas.*the limit is 100,000/],
+  ['a duration of years', ['--name', 'bad', '--stop-grace-period', '99999h'], /StopGracePeriod is too large/],
   ['a constraint without comparison', ['--name', 'bad', '--constraint', 'node.labels.disk=ssd'], /constraint/],
   ['a role that no node has', ['--name', 'bad', '--constraint', 'node.role==master'], /must be manager or worker/],
   ['a constraint with a bad address', ['--name', 'bad', '--constraint', 'node.ip==300.1.2.3'], /node\.ip/],

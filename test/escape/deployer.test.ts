@@ -596,7 +596,7 @@ test('a deployer cannot use up the cluster with replicas, jobs, labels, objects 
   })
   const two = { Mode: { Replicated: { Replicas: 2 } } }
   await refuses([
-    [{ Mode: { Replicated: { Replicas: 1_000_000 } } }, /--limit-tasks 100000\d/],
+    [{ Mode: { Replicated: { Replicas: 100_000 } } }, /--limit-tasks 10000\d/],
     [
       { Name: 'shop_job', Mode: { Replicated: null, ReplicatedJob: { MaxConcurrent: 0, TotalCompletions: 100 } } },
       /--limit-tasks/,

@@ -3,6 +3,7 @@ import { X509Certificate } from 'node:crypto'
 import { DEFAULT_HISTORY_LIMIT } from '../../shared/base/cluster-defaults.ts'
 import { createdDateOf, updatedDateOf } from '../../shared/base/dates.ts'
 import { invalidArgument } from '../../shared/base/errors.ts'
+import { LIMITS, requireWithinLimit } from '../../shared/base/limits.ts'
 import type { ClusterInfo, Swarm, SwarmSpec } from '../../shared/api-types/cluster.ts'
 import {
   ClusterSpec,
@@ -197,9 +198,10 @@ export function checkDataPathPort(port: number): void {
 
 /**
  * Checks that the pools are IPv4 networks in CIDR notation, and at least as large as the subnets to allocate from them.
- * @throws invalid-argument `subnet-size`, `address-pool`
+ * @throws invalid-argument `subnet-size`, `address-pool`, `limit-exceeded`
  */
 export function checkAddressPool(pools: readonly string[], subnetSize: number): void {
+  requireWithinLimit({ field: 'DefaultAddrPool', what: 'address pools', limit: LIMITS.subnets }, pools.length)
   if (subnetSize !== 0 && (!Number.isInteger(subnetSize) || subnetSize < 1 || subnetSize > 29)) {
     throw invalidArgument('subnet-size', `subnet size is out of range: ${String(subnetSize)}`)
   }

@@ -1,9 +1,10 @@
 /** Handlers for GetCluster and UpdateCluster. Replies contain no keys. */
 import type { Clock } from '../../shared/base/clock.ts'
 import { failedPrecondition, invalidArgument, notFound } from '../../shared/base/errors.ts'
+import { LIMITS, requireWithinLimit } from '../../shared/base/limits.ts'
 import type { Random } from '../../shared/base/random.ts'
 import type { ControlService, UpdateClusterRequest } from '../../../proto/gen/control.ts'
-import type { Cluster, ClusterSpec, JoinTokens, RootCa } from '../../../proto/gen/objects.ts'
+import { ClusterSpec, type Cluster, type JoinTokens, type RootCa } from '../../../proto/gen/objects.ts'
 import { MIN_CERTIFICATE_LIFE_MS } from '../ca/issuance.ts'
 import { changedRoot } from '../ca/root-change.ts'
 import { newJoinToken, newUnlockKey } from '../ca/tokens.ts'
@@ -36,7 +37,7 @@ export function createClusterHandlers(components: ClusterHandlerComponents): Clu
     updateCluster: async (request, { signal }) => {
       const seen = store.view((view) => clusterOf(view, ''))
       const spec = completeSpec(request.spec ?? seen.spec)
-      checkSpec(spec)
+      checkSpec(spec, seen.spec)
       const rootCa = await changedRoot(roots, seen, spec)
       await store.update((view) => {
         const cluster = clusterOf(view, '')
@@ -113,13 +114,34 @@ function unlockKeyOf(cluster: Cluster, spec: ClusterSpec, rotate: boolean, rando
   return cluster.unlockKey === '' || rotate ? newUnlockKey(random) : cluster.unlockKey
 }
 
+function checkLimits(spec: ClusterSpec, stored: ClusterSpec | undefined): void {
+  const check = (field: string, what: string, limit: number, count: (each: ClusterSpec) => number | undefined): void =>
+    requireWithinLimit({ field, what, limit }, count(spec) ?? 0, stored && count(stored))
+  const { tasksOfSlot, logEntries, specBytes } = LIMITS
+  check(
+    'Orchestration.TaskHistoryRetentionLimit',
+    'tasks in the history of a slot',
+    tasksOfSlot,
+    (each) => each.taskHistoryLimit,
+  )
+  check('Raft.SnapshotInterval', 'log entries between snapshots', logEntries, ({ raft }) => raft?.snapshotInterval)
+  check(
+    'Raft.LogEntriesForSlowFollowers',
+    'log entries for slow followers',
+    logEntries,
+    ({ raft }) => raft?.logEntriesForSlowFollowers,
+  )
+  check('', 'bytes in the settings of the cluster', specBytes, (each) => ClusterSpec.encode(each).finish().length)
+}
+
 /**
  * Checks the spec. The errors name the field.
  * @throws invalid-argument `cluster-name`, `certificate-expiry-too-short`, `heartbeat-negative`,
  *   `heartbeat-period`, `raft-negative`, `raft-ticks`, `scheduler-strategy`, `external-ca-protocol`,
- *   `external-ca-url`
+ *   `external-ca-url`, `limit-exceeded`
  */
-export function checkSpec(spec: ClusterSpec): void {
+export function checkSpec(spec: ClusterSpec, stored?: ClusterSpec): void {
+  checkLimits(spec, stored)
   if (spec.annotations?.name !== 'default') throw invalidArgument('cluster-name', 'swarm spec must be named "default"')
   if (spec.nodeCertExpiryNs !== 0 && spec.nodeCertExpiryNs < MIN_CERTIFICATE_LIFE_MS * 1e6) {
     throw invalidArgument('certificate-expiry-too-short', 'minimum certificate expiry time is: 1h0m0s')

@@ -4,10 +4,12 @@
  */
 import { readDate } from '../../shared/base/dates.ts'
 import { invalidArgument, notFound } from '../../shared/base/errors.ts'
+import { LIMITS, requireWithinLimit } from '../../shared/base/limits.ts'
 import type { Clock } from '../../shared/base/clock.ts'
 import { hasHadLastRun } from '../../shared/service-spec/process.ts'
 import type { ControlService } from '../../../proto/gen/control.ts'
 import {
+  Annotations,
   NodeRole,
   Reachability,
   TaskState,
@@ -122,6 +124,10 @@ function updateNode(view: WriteView, update: NodeUpdate, members: readonly Membe
   const refused = demotes ? demotionRefusal(node, view.list('node'), members) : undefined
   if (refused) throw refused
   requireSpecSeen(node.meta, update.version)
+  const [bytes = 0, stored] = [update.spec, node.spec].map(
+    (spec) => spec?.annotations && Annotations.encode(spec.annotations).finish().length,
+  )
+  requireWithinLimit({ field: 'Labels', what: 'bytes in the labels of a node', limit: LIMITS.specBytes }, bytes, stored)
   view.update('node', { ...node, spec: update.spec })
   return node.id
 }

@@ -1,5 +1,6 @@
 /** Replicated and global jobs. Each slot of a job runs to completion once per iteration. */
 import { TaskState, type Service, type Task } from '../../../proto/gen/objects.ts'
+import { LIMITS } from '../../shared/base/limits.ts'
 import { effectiveMode } from '../facts/service-state.ts'
 import type { LeaderLoop } from '../store/index.ts'
 import { eligibility } from '../task-rules/eligibility.ts'
@@ -113,7 +114,8 @@ function sizeOf(service: Service): { readonly total: number; readonly concurrenc
   const kind = effectiveMode(service)
   if (kind?.$case !== 'replicatedJob') return { total: 0, concurrency: 0 }
   const { totalCompletions, maxConcurrent } = kind.value
-  return { total: totalCompletions, concurrency: maxConcurrent === 0 ? totalCompletions : maxConcurrent }
+  const total = Math.min(totalCompletions, LIMITS.tasksOfService)
+  return { total, concurrency: maxConcurrent === 0 ? total : maxConcurrent }
 }
 
 // Global jobs: run once on every eligible node, including nodes that join later.

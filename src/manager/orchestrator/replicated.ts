@@ -1,5 +1,6 @@
 /** Replicated services: slots 1 to n. */
 import { TaskState, type Service, type Task } from '../../../proto/gen/objects.ts'
+import { LIMITS } from '../../shared/base/limits.ts'
 import { isServer } from '../../shared/service-spec/process.ts'
 import { toSpreadPath, type SpreadPath } from '../placement/index.ts'
 import { effectiveMode } from '../facts/service-state.ts'
@@ -37,7 +38,7 @@ const mode: ModeStrategy = {
     const replicas = replicasOf(context.service)
     if (slotState.occupied.size > replicas) return scaleDown(context, slotState)
     slotState.removals = []
-    if (slotState.occupied.size === replicas) return undefined
+    if (slotState.occupied.size >= Math.min(replicas, LIMITS.tasksOfService)) return undefined
     return [{ type: 'create', task: context.make(takeFreeSlot(slotState), TaskState.RUNNING, 0) }]
   },
 }

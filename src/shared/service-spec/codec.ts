@@ -102,7 +102,17 @@ function plain<V>(kind: FieldKind): Codec<V> {
 
 export const text = plain<string>('text')
 export const flag = plain<boolean>('flag')
-export const integer = plain<number>('integer')
+export const anyInteger = plain<number>('integer')
+/** The managers store 53 bits. */
+export const integer = reshaped(
+  anyInteger,
+  (value, path) => {
+    if (Number.isSafeInteger(value)) return value
+    const limit = `${Number.MAX_SAFE_INTEGER}, or 104 days for a duration`
+    throw fieldError('limit-exceeded', path, `${path} is too large; the limit is ${limit}`)
+  },
+  (value) => value,
+)
 export const decimal = plain<number>('number')
 export const texts = plain<readonly string[]>('texts')
 export const lists = plain<readonly (readonly string[])[]>('lists')

@@ -5,6 +5,7 @@ import type { ContainerCreateRequest } from '../api-types/containers.ts'
 import type { GenericResource as GenericJson, TaskSpec as TaskSpecJson } from '../api-types/swarm.ts'
 import {
   always,
+  anyInteger,
   checked,
   choice,
   host,
@@ -206,7 +207,7 @@ const RUNTIME_NAME = reshaped(
  * of the value matters, so one above 2^52 loses its last 12 bits. That leaves room for clients and managers to add 1.
  */
 const FORCE_UPDATE = reshaped(
-  integer,
+  anyInteger,
   (value) => (value > 2 ** 52 ? Math.floor(Math.min(value, 2 ** 64) / 2 ** 12) : value),
   (value) => value,
 )

@@ -9,6 +9,7 @@ import type {
 } from '../../../../proto/gen/control.ts'
 import { AcmeSettings, HttpSettings, type Cluster, type Service } from '../../../../proto/gen/objects.ts'
 import { failedPrecondition, invalidArgument, notFound } from '../../../shared/base/errors.ts'
+import { LIMITS, requireWithinLimit } from '../../../shared/base/limits.ts'
 import { asksForEncryption } from '../../../shared/networks/overlay-encryption.ts'
 import { addImport, importedItems, itemOf } from '../../../shared/http-routes/index.ts'
 import { isAddressRange, wantsRoutes, warningsOf } from '../../../shared/http-routes/index.ts'
@@ -97,6 +98,8 @@ function changed(view: ReadView, request: UpdateHttpRequest): HttpSettings {
   }
   if (httpPort === httpsPort) throw badField('HttpsPort', 'HttpPort and HttpsPort must differ')
   const trustedProxies = request.trustedProxies?.ranges ?? current.trustedProxies
+  const quantity = { field: 'TrustedProxies', what: 'trusted proxies', limit: LIMITS.trustedProxies }
+  requireWithinLimit(quantity, trustedProxies.length, current.trustedProxies.length)
   validateTrustedProxies(trustedProxies)
   const acme = AcmeSettings.create({
     ...current.acme,

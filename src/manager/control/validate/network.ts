@@ -1,6 +1,7 @@
 /** Validates a network spec. */
-import type { IpamConfig, NetworkSpec } from '../../../../proto/gen/objects.ts'
+import { NetworkSpec, type IpamConfig } from '../../../../proto/gen/objects.ts'
 import { permissionDenied } from '../../../shared/base/errors.ts'
+import { LIMITS, requireWithinLimit } from '../../../shared/base/limits.ts'
 import { checkIpv6Mtu } from '../../../shared/networks/network-mtu.ts'
 import { ipamPluginOf } from '../../../shared/service-spec/plugin-names.ts'
 import {
@@ -17,7 +18,9 @@ import { PREDEFINED_LABEL } from '../../allocator/index.ts'
 import { badField } from '../refusals.ts'
 import { validateAnnotations } from './annotations.ts'
 
-/** @throws invalid-argument `bad-spec`, `network-option-invalid`; permission-denied `label-reserved` */
+/**
+ * @throws invalid-argument `bad-spec`, `network-option-invalid`, `limit-exceeded`; permission-denied `label-reserved`
+ */
 export function validateNetworkSpec(spec: NetworkSpec | undefined): asserts spec is NetworkSpec {
   if (spec === undefined) throw badField('', 'invalid argument')
   if (spec.attachable && spec.ingress) throw badField('Attachable', 'ingress network cannot be attachable')
@@ -28,6 +31,10 @@ export function validateNetworkSpec(spec: NetworkSpec | undefined): asserts spec
       `label ${PREDEFINED_LABEL} is for internally created predefined networks and cannot be applied by users`,
     )
   }
+  const configs = spec.ipam?.configs ?? []
+  requireWithinLimit({ field: 'IPAM.Config', what: 'subnets of a network', limit: LIMITS.subnets }, configs.length)
+  const bytes = NetworkSpec.encode(spec).finish().length
+  requireWithinLimit({ field: '', what: 'bytes in the settings of a network', limit: LIMITS.specBytes }, bytes)
   validateDriver(spec)
   validateIpamDriver(spec)
   if (spec.ipv6 && spec.ingress)
@@ -35,7 +42,6 @@ export function validateNetworkSpec(spec: NetworkSpec | undefined): asserts spec
   if (spec.ipv6) checkIpv6Mtu(spec.driver?.options ?? {})
   // Each node checks the subnets when it creates its instance.
   if (isNodeLocal(spec)) return
-  const configs = spec.ipam?.configs ?? []
   for (const config of configs) if (!isIpv6Text(config.subnet)) validateIpam(config)
   validateIpv6(spec.ipv6, configs)
 }

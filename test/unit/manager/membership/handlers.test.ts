@@ -11,6 +11,7 @@ import {
   TaskState,
   type Node,
 } from '../../../../proto/gen/objects.ts'
+import { UpdateClusterRequest } from '../../../../proto/gen/control.ts'
 import { systemRandom } from '../../../../src/shared/base/ids.ts'
 import { createRequest, createRoot, rootSigner } from '../../../../src/manager/ca/authority.ts'
 import {
@@ -327,6 +328,33 @@ test('a clock that is ahead does not make the certificate of a removed node vali
   using _ahead = jumpClock(clock, YEAR_MS)
   await nodes.removeNode({ reference: 'w2', force: false }, CALL)
   assert.deepEqual(Object.keys(store.view((view) => view.cluster()?.blacklistedCertificates) ?? {}), ['w1', 'w2'])
+})
+
+test('the settings of the cluster and the labels of a node have limits, which spare stored values', async () => {
+  const { cluster, nodes, store } = await setUp()
+  const read = () => store.view((view) => view.cluster()!)
+  const update = (change: object) => {
+    const { spec, meta } = read()
+    return cluster.updateCluster(
+      UpdateClusterRequest.fromPartial({ version: meta!.version, spec: { ...spec, ...change } }),
+      CALL,
+    )
+  }
+  const labels = { large: 'x'.repeat(256 * 1024) }
+  for (const change of [
+    { taskHistoryLimit: 10_001 },
+    { raft: { snapshotInterval: 1e9 } },
+    { raft: { logEntriesForSlowFollowers: 1e9 } },
+    { annotations: { name: 'default', labels } },
+  ])
+    await assert.rejects(update(change), { code: 'limit-exceeded' })
+  const stored = { ...read(), spec: { ...read().spec!, taskHistoryLimit: 1e9 } }
+  await store.update((view) => view.update('cluster', stored))
+  await update({ schedulerStrategy: 'spread' })
+
+  const { spec, meta } = store.view((view) => view.get('node', 'm1')!)
+  const request = { reference: 'm1', version: meta!.version, spec: { ...spec!, annotations: { name: '', labels } } }
+  await assert.rejects(nodes.updateNode(request, CALL), { code: 'limit-exceeded' })
 })
 
 test("a cluster has Swarm's defaults, except for failure detection and placement", () => {

@@ -1,7 +1,7 @@
 /** The small decisions: which tasks are outdated, reaped, withdrawn or rejected. */
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Service, TaskState, type DeepPartial, type Task } from '../../../../proto/gen/objects.ts'
+import { Cluster, Service, TaskState, type DeepPartial, type Task } from '../../../../proto/gen/objects.ts'
 import { eligibility } from '../../../../src/manager/task-rules/eligibility.ts'
 import { historyLimit } from '../../../../src/manager/task-rules/history-limit.ts'
 import { seededRandom } from '../../../../src/shared/base/random.ts'
@@ -211,7 +211,6 @@ test('history: the oldest ended tasks above the limit are removed; the running t
   assert.equal(say(decideHistory(slot, 5, readyNode)), '')
   assert.equal(say(decideHistory(slot, 2, readyNode)), 'remove a, remove b')
   assert.equal(say(decideHistory(slot, 0, readyNode)), 'remove a, remove b, remove c')
-  assert.equal(say(decideHistory(slot, -1, readyNode)), '')
 })
 
 test('history: the last task of a slot is kept, because it marks the slot as done', () => {
@@ -245,6 +244,9 @@ test('history: a task that failed and was not decided on yet stays', () => {
 
 test('history: the restart policy keeps one more than its attempts', () => {
   assert.equal(historyLimit(undefined, service()), 5)
+  for (const taskHistoryLimit of [-1, 1e9])
+    assert.equal(historyLimit(Cluster.fromPartial({ spec: { taskHistoryLimit } }), service()), 10_000)
+  assert.equal(historyLimit(undefined, service({ spec: { task: { restart: { maxAttempts: 1e9 } } } })), 10_000)
   assert.equal(historyLimit(undefined, service({ spec: { task: { restart: { maxAttempts: 7 } } } })), 8)
   assert.equal(historyLimit(undefined, service({ spec: { task: { restart: { maxAttempts: 2 } } } })), 5)
 })
