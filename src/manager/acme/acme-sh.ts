@@ -16,12 +16,18 @@ export const parseVariables = (credential: string): NodeJS.Dict<string> => parse
 
 const NO_SUCH_PLUGIN = 3
 
-/** What the exit codes mean, as the end of a sentence about the plugin. */
-export const PLUGIN_FAILURES: Readonly<Record<number, string>> = {
-  1: 'has failed: check the variables in --dns-secret, and that they give access to the zone',
-  [NO_SUCH_PLUGIN]: 'is not a plugin of the installed acme.sh',
-  127: 'needs acme.sh on the leading manager: see docs/guides/https.md',
-}
+const GUIDE = 'docs/guides/https.md'
+const USUAL_FAILURE =
+  'has failed: check the variables in --dns-secret, that they give access to the zone, and that acme.sh is up to date'
+/** Source: https://github.com/acmesh-official/acme.sh/issues/6990 */
+const HETZNER_FAILURE = `uses an API that Hetzner has retired: use dns_hetznercloud of acme.sh 3.1.2 or later; see ${GUIDE}`
+
+/** Returns what the exit codes mean, as the end of a sentence about the plugin. */
+export const describePluginFailures = (plugin: string): Readonly<Record<number, string>> => ({
+  1: plugin === 'dns_hetzner' ? HETZNER_FAILURE : USUAL_FAILURE,
+  [NO_SUCH_PLUGIN]: `is not a plugin of the installed acme.sh, which may be too old: see ${GUIDE}`,
+  127: `needs acme.sh on the leading manager: see ${GUIDE}`,
+})
 
 /** Runs inside acme.sh. Plugins save their credentials for the next run, but those must not reach the disk. */
 const SCRIPT = `

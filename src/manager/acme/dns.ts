@@ -2,13 +2,14 @@
  * The TXT records of DNS-01 challenges (RFC 8555, 8.4). Commands and webhooks are called like the providers `exec` and
  * `httpreq` of Traefik, so existing ones keep working.
  */
+import { randomUUID } from 'node:crypto'
 import { Resolver } from 'node:dns/promises'
 import type { AcmeSettings } from '../../../proto/gen/objects.ts'
 import { sleep, type Clock } from '../../shared/base/clock.ts'
 import { messageOf, unavailable, hasCode } from '../../shared/base/errors.ts'
 import { untilAborted } from '../../shared/base/lifecycle.ts'
 import { runProgram } from '../../shared/base/program.ts'
-import { isPlugin, PLUGIN_FAILURES, toPluginCommand } from './acme-sh.ts'
+import { describePluginFailures, isPlugin, toPluginCommand } from './acme-sh.ts'
 import { withoutWildcard } from './names.ts'
 import { updateRecord, type RecordAction, type TxtRecord } from './rfc2136.ts'
 import { parseTsigKey } from './tsig.ts'
@@ -39,13 +40,23 @@ export interface DnsAccess {
 
 /** Returns the name of the challenge's record. Follows CNAME records, with which a zone delegates its challenges. */
 export async function recordNameFor({ settings, signal }: DnsAccess, domain: string): Promise<string> {
+  const resolver = resolverAt(settings.dnsResolver)
   let name = `_acme-challenge.${withoutWildcard(domain)}`
   for (let followed = 0; followed < MAX_ALIASES; followed += 1) {
-    const [target = ''] = await recordsOf(resolverAt(settings.dnsResolver).resolveCname(name), signal)
+    const target = await findAlias(resolver, name, signal)
     if (!RECORD_NAME.test(target)) break
+    // A wildcard CNAME answers for every name, and delegates nothing. The TXT record will take precedence over it.
+    const sibling = name.replace(/^[^.]*/, randomUUID())
+    if ((await findAlias(resolver, sibling, signal)) === target) break
     name = target
   }
   return name
+}
+
+/** Returns the target of the name's CNAME record, or ''. */
+async function findAlias(resolver: Resolver, name: string, signal: AbortSignal): Promise<string> {
+  const [target = ''] = await recordsOf(resolver.resolveCname(name), signal)
+  return target
 }
 
 /**
@@ -88,7 +99,7 @@ async function runCommand(
     throw error
   })
   if (exitCode === 0) return
-  const failures = { ...COMMAND_FAILURES, ...(isPlugin(dnsProvider) && PLUGIN_FAILURES) }
+  const failures = { ...COMMAND_FAILURES, ...(isPlugin(dnsProvider) && describePluginFailures(dnsProvider)) }
   throw new Error(`${dnsProvider} ${failures[exitCode] ?? `exits with code ${exitCode}`}`)
 }
 
@@ -129,6 +140,8 @@ export async function untilVisible({ settings, clock, signal }: DnsAccess, { nam
 async function resolveNameServers(name: string, signal: AbortSignal): Promise<readonly string[]> {
   const resolver = resolverAt('')
   for (let zone = name; zone.includes('.'); zone = zone.slice(zone.indexOf('.') + 1)) {
+    // For an alias, the resolver would return the name servers of its target.
+    if ((await findAlias(resolver, zone, signal)) !== '') continue
     const hosts = await recordsOf(resolver.resolveNs(zone), signal)
     const addresses = await Promise.all(hosts.map((host) => recordsOf(resolver.resolve4(host), signal)))
     if (addresses.flat().length > 0) return addresses.flatMap((each) => each.slice(0, 1))

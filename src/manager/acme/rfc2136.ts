@@ -41,14 +41,21 @@ interface Server {
 
 /** @throws Error if the server does not reply, has no such zone, or rejects the update */
 export async function updateRecord(server: Server, action: RecordAction, { name, value }: TxtRecord): Promise<void> {
-  // A server names the zone even if the name does not exist yet (RFC 2308, 3).
-  const { answers = [], authorities = [] } = await exchange(server, encodeMessage(FLAGS.query, name, []))
-  const zone = [...answers, ...authorities].find(({ type }) => type === 'SOA')?.name
+  const zone = await findZone(server, name)
   if (zone === undefined) throw new Error(`${server.url.host} has no zone with this name`)
   const change = encodeRecord({ name, type: TYPE.txt, data: encodeText(value), ...CHANGES[action] })
   const update = signMessage(encodeMessage(FLAGS.update, zone, [change]), server.key, server.clock.wallMs())
   const code = ((await exchange(server, update)).flags ?? 0) & 0xf
   if (code !== 0) throw new Error(`${server.url.host} responds with ${RESPONSE_CODES[code] ?? `code ${code}`}`)
+}
+
+/** A server names the zone even if the name does not exist yet (RFC 2308, 3). */
+async function findZone(server: Server, name: string): Promise<string | undefined> {
+  const { answers = [], authorities = [] } = await exchange(server, encodeMessage(FLAGS.query, name, []))
+  // With a wildcard CNAME, the reply is about the zone of its target. An alias is in the zone of its parent.
+  if (answers.some(({ type }) => type === 'CNAME') && name.includes('.'))
+    return findZone(server, name.slice(name.indexOf('.') + 1))
+  return [...answers, ...authorities].find(({ type }) => type === 'SOA')?.name
 }
 
 /** An update has the form of a query for the zone's SOA record, with the changes in the third section. */

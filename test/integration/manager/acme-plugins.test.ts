@@ -93,12 +93,11 @@ test("acme.sh's plugin sets the record at Cloudflare, and the token reaches no f
 
   await leader.enable({ dnsProvider: 'dns_unknown', dnsSecret: 'wrong' })
   await leader.route(WILDCARD)
-  await leader.until(WILDCARD, /dns_unknown is not a plugin of the installed acme.sh$/)
+  await leader.until(WILDCARD, /dns_unknown is not a plugin of the installed acme.sh, which may be too old/)
+  await leader.enable({ dnsProvider: 'dns_hetzner' })
+  await leader.until(WILDCARD, /Hetzner has retired: use dns_hetznercloud/)
   await leader.enable({ dnsProvider: 'dns_cf' })
-  await leader.until(
-    WILDCARD,
-    /dns_cf has failed: check the variables in --dns-secret, and that they give access to the zone$/,
-  )
+  await leader.until(WILDCARD, /dns_cf has failed: check the variables in --dns-secret, .* acme.sh is up to date$/)
   await leader.enable({ dnsSecret: 'right' })
   await leader.until(WILDCARD)
   assert.deepEqual([records.size, leaks, readdirSync(TEMPORARY)], [0, '', []])
