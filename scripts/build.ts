@@ -3,7 +3,7 @@
  * run from the source.
  */
 import { execFileSync, spawnSync } from 'node:child_process'
-import { existsSync, readdirSync, renameSync, rmSync, writeFileSync } from 'node:fs'
+import { existsSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { build, type BuildOptions, type Metafile, type Plugin } from 'esbuild'
 import { MANAGER_NODE_FLAGS } from '../src/daemon/manager/launch.ts'
@@ -59,6 +59,19 @@ const LAZY_HTTP: Plugin = {
   },
 }
 
+/**
+ * tsyringe, which the X.509 library uses, throws unless reflect-metadata has run. The order of our imports cannot
+ * ensure that here, because shared code moves into a chunk that runs before its importers.
+ */
+const REFLECT_FIRST: Plugin = {
+  name: 'reflect-first',
+  setup({ onLoad }) {
+    onLoad({ filter: /tsyringe.dist.cjs.index\.js$/ }, ({ path }) => ({
+      contents: `require('reflect-metadata');${readFileSync(path, 'utf8')}`,
+    }))
+  },
+}
+
 const NO_WS_ADDONS = { 'process.env.WS_NO_BUFFER_UTIL': '"1"', 'process.env.WS_NO_UTF_8_VALIDATE': '"1"' }
 
 const started = performance.now()
@@ -108,7 +121,7 @@ async function buildDaemons(): Promise<Metafile> {
     format: 'esm',
     // Native modules look for their binaries in their own directory.
     external: ['koffi', 'level'],
-    plugins: [LAZY_HTTP],
+    plugins: [LAZY_HTTP, REFLECT_FIRST],
     // Bundled CommonJS modules call `require` for Node's own modules.
     banner: {
       js: "import { createRequire as __createRequire } from 'node:module'; const require = __createRequire(import.meta.url);",

@@ -84,7 +84,7 @@ class AcmeLoop extends RoundLoop {
     const { store, clock, logger } = this.#components
     const settings = store.view((view) => view.cluster()?.http?.acme) ?? AcmeSettings.create()
     try {
-      // Only a leader that has something to order loads the ACME library.
+      // Only a leader that has something to order loads the libraries for ACME.
       const { applyStep } = await import('./orders.ts')
       await applyStep({ ...this.#components, settings, signal }, step)
     } catch (error) {

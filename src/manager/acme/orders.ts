@@ -3,7 +3,7 @@
  * authority how far the order is. So a step can be interrupted anywhere, and the next leader repeats it.
  */
 import assert from 'node:assert/strict'
-import type { Authorization, Order } from 'acme-client'
+import { hash } from 'node:crypto'
 import {
   AcmeAccount,
   AcmeCertificate,
@@ -12,12 +12,13 @@ import {
   type AcmeSettings,
 } from '../../../proto/gen/objects.ts'
 import { sleep, type Clock } from '../../shared/base/clock.ts'
-import { deadlineExceeded, EssaimError, hasCode, messageOf } from '../../shared/base/errors.ts'
+import { deadlineExceeded, EssaimError, hasCode, messageOf, unavailable } from '../../shared/base/errors.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import { toSafeText } from '../../shared/base/safe-text.ts'
 import type { Store } from '../store/contract.ts'
-import { Authority, createKey, createRequest, refusal } from './authority.ts'
+import { Authority, parseProblem, refusal, type Authorization, type Order } from './authority.ts'
 import { changeRecord, recordNameFor, untilVisible, type DnsAccess } from './dns.ts'
+import { createKey, createRequest } from './keys.ts'
 import { readKeyedChain } from './own.ts'
 import { chargeOrder, countFailure, type CertificateStep } from './plan.ts'
 import { credentialIn, directoryOf } from './settings.ts'
@@ -31,6 +32,8 @@ const NODES_POLL_MS = 50
 /** After this time with an undecided order, the attempt ends. The next one continues the order. */
 const DECISION_LIMIT_MS = 120_000
 const DECISION_POLL = { firstMs: 250, maxMs: 5_000 }
+/** The least time before a failed challenge is submitted again (RFC 8555, 8.2). */
+const CHALLENGE_RETRY_MS = 10_000
 /** The reason for a failure quotes the reply of another server, so it is cut to this length. */
 const MAX_REASON_CHARACTERS = 500
 /** Valid tokens (RFC 8555, 8.1). They are checked because they are passed on to the proxies of all nodes. */
@@ -66,85 +69,80 @@ export function applyStep(context: Context, step: CertificateStep): Promise<void
   }
 }
 
-/** Creates the account, or updates its contact (RFC 8555, 7.3). */
 async function register(context: Context): Promise<void> {
   const { store, settings } = context
-  const keyPem = accountOf(context).keyPem || (await createKey())
+  const keyPem = accountOf(context).keyPem || createKey()
   await changeAccount(context, () => ({ keyPem }))
-  const binding = { kid: settings.eabKeyId, hmacKey: store.view((view) => credentialIn(view, settings.eabSecret)) }
-  const { client } = new Authority({ ...context, account: accountOf(context), caPem: settings.caPem, binding })
+  const binding = { keyId: settings.eabKeyId, hmacKey: store.view((view) => credentialIn(view, settings.eabSecret)) }
   const { email } = settings
-  await client.createAccount({ termsOfServiceAgreed: true, contact: email === '' ? [] : [`mailto:${email}`] })
-  await changeAccount(context, () => ({ url: client.getAccountUrl(), email, failure: undefined }))
+  const url = await connect(context).register(email === '' ? [] : [`mailto:${email}`], binding)
+  await changeAccount(context, () => ({ url, email, failure: undefined }))
 }
 
 /** Takes an order through its states (RFC 8555, 7.1.6), and stores the certificate. */
 async function obtain(context: Context, step: OrderStep): Promise<void> {
   const { domain } = step
-  const authority = new Authority({ ...context, account: accountOf(context), caPem: context.settings.caPem })
-  const { client } = authority
+  const authority = connect(context)
   const { url, keyPem, accountId } =
     certificateOf(context, domain).order ?? (await beginOrder(context, authority, domain))
-  let order = await client.getOrder({ url } as Order)
+  let order = await authority.fetchOrder(url)
   if (order.status === 'pending') {
-    await prove(context, authority, step, await fetchAuthorization(authority, order))
-    order = await untilChanged(context, authority, order)
+    await prove(context, authority, step, await authority.fetchAuthorization(order))
+    order = await untilChanged(context, authority, url, order.status)
   }
-  if (order.status === 'ready') order = await client.finalizeOrder(order, await createRequest(domain, keyPem))
-  if (order.status === 'processing') order = await untilChanged(context, authority, order)
+  if (order.status === 'ready') order = await authority.finalize(order, await createRequest(domain, keyPem))
+  if (order.status === 'processing') order = await untilChanged(context, authority, url, order.status)
   if (order.status !== 'valid') {
-    const { challenges } = await fetchAuthorization(authority, order)
+    const { challenges } = await authority.fetchAuthorization(order)
     throw refusal(challenges.find(({ error }) => error)?.error ?? order.error)
   }
-  const { domains, ...chain } = readKeyedChain(`${keyPem}\n${await client.getCertificate(order)}`)
+  const { domains, ...chain } = readKeyedChain(`${keyPem}\n${await authority.fetchCertificate(order)}`)
   if (!domains.includes(domain)) throw refusal({ detail: 'it has issued a certificate for another name' })
   const issued = { ...chain, accountId, receivedAtMs: context.store.clock.wallMs() }
   await endOrder(context, domain, { issued, failure: undefined })
   context.logger.info({ domain, expires: new Date(chain.notAfterMs).toISOString() }, 'a certificate is issued')
 }
 
-async function beginOrder(context: Context, { client }: Authority, domain: string): Promise<AcmeCertificate_Order> {
-  const { url } = await client.createOrder({ identifiers: [{ type: 'dns', value: domain }] })
+async function beginOrder(context: Context, authority: Authority, domain: string): Promise<AcmeCertificate_Order> {
+  const url = await authority.createOrder(domain)
   const order = AcmeCertificate_Order.create({
     accountId: directoryOf(context.settings),
     url,
-    keyPem: await createKey(),
+    keyPem: createKey(),
   })
   await changeAccount(context, (account) => chargeOrder(account, context.store.clock.wallMs()))
   await changeCertificate(context, domain, { order })
   return order
 }
 
-/** An order for one name has one authorization. */
-async function fetchAuthorization({ client }: Authority, order: Order): Promise<Authorization> {
-  const [authorization] = await client.getAuthorizations({ ...order, authorizations: order.authorizations.slice(0, 1) })
-  if (!authorization) throw refusal(order.error)
-  return authorization
-}
-
-/** Publishes the response to the challenge, and asks the authority to check it, unless that has been done. */
+/**
+ * Publishes the response to the challenge, and asks the authority to check it. A challenge whose check has failed may
+ * stay `processing`, with or without an error, until the client asks again (RFC 8555, 8.2).
+ */
 async function prove(
   context: Context,
-  { client }: Authority,
+  authority: Authority,
   step: OrderStep,
   authorization: Authorization,
 ): Promise<void> {
   const { status, challenges } = authorization
-  if (status !== 'pending' || challenges.some((each) => each.status !== 'pending')) return
-  const challenge = challenges.find(({ type, token }) => type === step.challenge && TOKEN.test(token))
-  if (!challenge) throw refusal({ detail: `it offers no ${step.challenge} challenge` })
-  const response = await client.getChallengeKeyAuthorization(challenge)
+  const isRetry = certificateOf(context, step.domain).failure?.refused === false
+  const openStates = isRetry ? ['pending', 'processing'] : ['pending']
+  if (status !== 'pending' || !challenges.every((each) => openStates.includes(each.status))) return
+  const challenge = challenges.find(({ type, token }) => type === step.challenge && TOKEN.test(token ?? ''))
+  if (!challenge?.token) throw refusal({ detail: `it offers no ${step.challenge} challenge` })
+  const response = await authority.toKeyAuthorization(challenge.token)
   if (step.challenge === 'http-01') {
     await changeOrder(context, step.domain, { httpToken: challenge.token, httpKeyAuthorization: response })
     await untilNodesRespond(context)
   } else {
     const dns = dnsAccessOf(context)
-    const record = { name: await recordNameFor(dns, step.domain), value: response }
+    const record = { name: await recordNameFor(dns, step.domain), value: hash('sha256', response, 'base64url') }
     await changeOrder(context, step.domain, { dnsName: record.name, dnsValue: record.value })
     await changeRecord(dns, 'present', record)
     await untilVisible(dns, record)
   }
-  await client.completeChallenge(challenge)
+  await authority.submit(challenge)
 }
 
 async function untilNodesRespond({ store, clock, programmed, signal }: Context): Promise<void> {
@@ -155,19 +153,35 @@ async function untilNodesRespond({ store, clock, programmed, signal }: Context):
 }
 
 /** Polls the order until it has another status. */
-async function untilChanged({ clock, signal }: Context, authority: Authority, order: Order): Promise<Order> {
+async function untilChanged(
+  { clock, signal }: Context,
+  authority: Authority,
+  url: string,
+  status: string,
+): Promise<Order> {
   const limitMs = clock.monotonicMs() + DECISION_LIMIT_MS
   for (let pollMs = DECISION_POLL.firstMs; ; pollMs = Math.min(2 * pollMs, DECISION_POLL.maxMs)) {
     const { retryAfterMs } = authority
     const pauseMs = Math.max(pollMs, retryAfterMs)
     if (clock.monotonicMs() + pauseMs > limitMs)
-      throw deadlineExceeded('acme-undecided', `the order is still ${order.status} at the authority`, {
+      throw deadlineExceeded('acme-undecided', `the order is still ${status} at the authority`, {
         facts: { retryAfterMs },
       })
     await sleep(clock, pauseMs, signal)
-    const current = await authority.client.getOrder(order)
-    if (current.status !== order.status) return current
+    const current = await authority.fetchOrder(url)
+    if (current.status !== status) return current
+    if (current.status === 'pending') await throwIfChallengeFails(authority, current)
   }
+}
+
+/** @throws unavailable `acme-challenge-failing` if a check has failed, and the authority allows another */
+async function throwIfChallengeFails(authority: Authority, order: Order): Promise<void> {
+  const { challenges } = await authority.fetchAuthorization(order)
+  const { detail } = parseProblem(challenges.find(({ status }) => status === 'processing')?.error)
+  if (detail === undefined) return
+  throw unavailable('acme-challenge-failing', `the authority cannot validate the name: ${detail}`, {
+    facts: { retryAfterMs: Math.max(authority.retryAfterMs, CHALLENGE_RETRY_MS) },
+  })
 }
 
 /**
@@ -217,6 +231,10 @@ function toFailure(
     settingsRevision: settings.revision,
     accountId: directoryOf(settings),
   })
+}
+
+function connect(context: Context): Authority {
+  return new Authority({ ...context, account: accountOf(context), caPem: context.settings.caPem })
 }
 
 function dnsAccessOf({ store, settings, clock, signal }: Context): DnsAccess {

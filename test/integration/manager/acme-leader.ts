@@ -6,6 +6,7 @@ import { once } from 'node:events'
 import http, { type IncomingMessage, type ServerResponse } from 'node:http'
 import https from 'node:https'
 import type { AddressInfo } from 'node:net'
+import { text } from 'node:stream/consumers'
 import {
   AcmeSettings,
   Cluster,
@@ -42,6 +43,8 @@ export class AcmeLeader implements AsyncDisposable {
   intercept: (path: string, response: ServerResponse) => boolean = () => false
   /** Returns true if the authority's successful reply is to be lost. */
   loseReply: (path: string) => boolean = () => false
+  /** Changes the body of the authority's successful reply. */
+  rewrite: (path: string, body: string) => string = (_, body) => body
   store!: Store
   readonly #pebble: Pebble
   readonly #ticks = setInterval(() => void this.clock.advance(TICK_MS), TICK_MS)
@@ -145,7 +148,12 @@ export class AcmeLeader implements AsyncDisposable {
     const options = { host: '127.0.0.1', port: PEBBLE_PORT, ca: this.#pebble.caPem, path, method, headers }
     const forwarded = https.request(options, (reply) => {
       if (reply.statusCode! < 300 && this.loseReply(path)) reply.resume()
-      else reply.pipe(response.writeHead(reply.statusCode!, reply.headers))
+      else
+        void text(reply).then((body) => {
+          const sent = reply.statusCode! < 300 ? this.rewrite(path, body) : body
+          delete reply.headers['content-length']
+          response.writeHead(reply.statusCode!, reply.headers).end(sent)
+        })
     })
     request.pipe(forwarded).on('error', () => response.destroy())
   }

@@ -19,7 +19,12 @@ const DAY_MS = 24 * HOUR_MS
 const APP = 'app.example.org'
 const WILDCARD = '*.example.org'
 
-const records = ['* A 127.0.0.1', 'elsewhere A 127.0.0.9', '_acme-challenge.shop CNAME delegated']
+const records = [
+  '* A 127.0.0.1',
+  'elsewhere A 127.0.0.9',
+  '_acme-challenge.shop CNAME delegated',
+  '*.hosted CNAME balancer.provider.test.',
+]
 const pebble = new Pebble({ address: '127.0.0.1', records, requireBinding: true })
 const dnsCommand = join(pebble.directory, 'dns-command')
 
@@ -150,6 +155,48 @@ test('wildcards are proved with RFC 2136, also through an alias, and serve the n
   await assertNoRecord('_acme-challenge.example.org')
   await assertNoRecord('delegated.example.org')
 })
+
+// Source: https://github.com/go-acme/lego/issues/1816
+test('a wildcard CNAME is not taken for a delegation of the challenge', async () => {
+  await using leader = await AcmeLeader.start(pebble)
+  await leader.addSecret('dns', TSIG_KEY)
+  await leader.enable({ dnsProvider: 'rfc2136://127.0.0.1', dnsSecret: 'dns' })
+  await leader.route('*.hosted.example.org')
+  await leader.until('*.hosted.example.org')
+})
+
+// Sources: RFC 8555, 8.2, and https://github.com/acmesh-official/acme.sh/issues/3763
+for (const [what, error, reason] of [
+  ['with an error', { detail: 'connection timed out' }, /cannot validate the name: connection timed out$/],
+  ['without an error', undefined, /the order is still pending/],
+] as const)
+  test(`a challenge that stays in processing ${what}, as at ZeroSSL, is reported and submitted again`, async () => {
+    await using leader = await AcmeLeader.start(pebble)
+    let isStuck = false
+    let isRepaired = false
+    leader.intercept = (path, response) => {
+      if (!path.startsWith('/chalZ/')) return false
+      isStuck = !isRepaired
+      return isStuck && Boolean(response.writeHead(200, { 'content-type': 'application/json' }).end('{}'))
+    }
+    leader.rewrite = (path, body) => {
+      if (!isStuck || !path.startsWith('/authZ/')) return body
+      const authorization = JSON.parse(body) as { challenges: { type: string }[] }
+      Object.assign(
+        authorization.challenges.find(({ type }) => type === 'http-01')!,
+        { status: 'processing', error },
+      )
+      return JSON.stringify(authorization)
+    }
+    await leader.route(APP)
+    await eventually('the challenge to be submitted', async () => isStuck)
+    await sleep(leader.clock, 500)
+    if (error === undefined) leader.clock.stall(120_000)
+    await leader.until(APP, reason)
+    isRepaired = true
+    leader.clock.stall(10_000)
+    await leader.until(APP)
+  })
 
 test('a command sets the record, and its output stays out of the status', async () => {
   await using leader = await AcmeLeader.start(pebble)
