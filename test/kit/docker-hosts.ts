@@ -16,8 +16,14 @@ const START_TIMEOUT_MS = 300_000
  * Starts dockerd on a host. `docker` and `api` of the result talk to it.
  *
  * @param more further keys for its daemon.json
+ * @param prefix the directory whose `sbin` has dockerd, and whose `bin` has containerd
  */
-export async function startDockerd(cluster: TestCluster, host: Host, more: object = {}): Promise<TestHost> {
+export async function startDockerd(
+  cluster: TestCluster,
+  host: Host,
+  more: object = {},
+  prefix = '/usr',
+): Promise<TestHost> {
   const engine = new TestHost(host, join(cluster.network.options.sharedRunDir, `${host.name}-docker.sock`), [])
   const config = join(host.stateDir, 'docker.json')
   const logFile = join(host.stateDir, 'dockerd.log')
@@ -30,7 +36,8 @@ export async function startDockerd(cluster: TestCluster, host: Host, more: objec
   writeFileSync(config, JSON.stringify(settings))
   // No name server listens at this address, so lookups of registries fail immediately.
   writeFileSync(join(host.stateDir, 'etc/resolv.conf'), 'nameserver 127.0.0.1\n')
-  const daemon = host.spawn(['/usr/sbin/dockerd', '--config-file', config], { logFile })
+  const path = `PATH=${prefix}/sbin:${prefix}/bin:${process.env['PATH']}`
+  const daemon = host.spawn(['env', path, 'dockerd', '--config-file', config], { logFile })
   await eventually(
     `dockerd on ${host.name}`,
     async () => {
@@ -71,6 +78,12 @@ export class Laptop {
       })
       await eventually(`sshd on ${host.name}`, async () => (await host.run(['ss', '-Htln', 'sport = 22'])) !== '')
     }
+  }
+
+  /** Puts options in front of the laptop's key in the hosts' `authorized_keys`. */
+  restrictKey(options: string): void {
+    const file = join(this.#directory, 'key.pub')
+    writeFileSync(file, `${options} ${readFileSync(file, 'utf8').replace(/^.*(?=ssh-ed25519)/, '')}`)
   }
 
   /**

@@ -1,18 +1,19 @@
 /** Reads the Compose projects of Docker's first host from their containers. */
 import type { ContainerInspect, ContainerSummary } from '../../../shared/api-types/containers.ts'
-import type { ImageInspect } from '../../../shared/api-types/images.ts'
 import { HOSTNAMES_LABEL } from '../../../shared/api-types/migration-labels.ts'
 import type { EngineClient } from '../../client.ts'
 import { findContainer } from '../calls.ts'
 import {
   COMPOSE_PROJECT,
   COMPOSE_SERVICE,
+  type MoveDifference,
   type OldContainer,
   type OldDependency,
   type OldService,
   type OldTask,
 } from '../model.ts'
 import { checkContainerFields } from './container-fields.ts'
+import { findContainerImage } from './container-image.ts'
 import { toServiceSpec } from './container-spec.ts'
 import { checkServiceLinks, listServiceLinks, type ServiceLink } from './links.ts'
 import { checkPortAddresses } from './ports.ts'
@@ -30,12 +31,12 @@ export async function readComposeServices({ first, firstId }: DockerSource): Pro
     // All containers of a service have the same settings.
     const sample = started[0] ?? containers[0]
     if (sample === undefined) continue
-    const image = await first.json<ImageInspect>('GET', `/images/${sample.Image}/json`)
+    const image = await findContainerImage(first, sample)
     const { [COMPOSE_PROJECT]: project = '', [COMPOSE_SERVICE]: service = '' } = sample.Config.Labels
     const identity = { name, project, service, replicas: started.length, links: links.filter(({ to }) => to === name) }
     const sources = started.length > 0 ? started : [sample]
     const tasks = toTasks(sources, firstId)
-    const spec = toServiceSpec(identity, sample, image)
+    const spec = toServiceSpec(identity, sample, image?.Config ?? {})
     const hostnames = sources.map(({ Config }) => Config.Hostname)
     services.push({
       name,
@@ -53,6 +54,7 @@ export async function readComposeServices({ first, firstId }: DockerSource): Pro
         nodes: [firstId],
       },
       differences: [
+        ...(image === undefined ? [describeLostImage(service)] : []),
         ...checkContainerFields(sample),
         ...checkPortAddresses(sample),
         ...checkServiceLinks(name, links, byService),
@@ -61,6 +63,12 @@ export async function readComposeServices({ first, firstId }: DockerSource): Pro
   }
   return services
 }
+
+/** The tag's image may be another version. Only the lost one could tell which settings are the container's own. */
+const describeLostImage = (service: string): MoveDifference => ({
+  kind: 'refusal',
+  text: `Docker no longer has the image of its container; run "docker compose up -d --force-recreate ${service}"`,
+})
 
 async function readContainers(client: EngineClient): Promise<readonly ContainerInspect[]> {
   // An image that Compose has built gives the project's label to every container, even to containers from `docker run`.

@@ -10,7 +10,7 @@ import type {
   MountPoint,
   RestartPolicy,
 } from '../../../shared/api-types/containers.ts'
-import type { ImageConfig, ImageInspect } from '../../../shared/api-types/images.ts'
+import type { ImageConfig } from '../../../shared/api-types/images.ts'
 import type {
   ContainerSpec,
   NetworkAttachmentConfig,
@@ -42,13 +42,13 @@ interface Identity {
 const DEFAULT_SHM_BYTES = 64 * 2 ** 20
 const DEFAULT_CPU_PERIOD_US = 100_000
 
-export function toServiceSpec(identity: Identity, container: ContainerInspect, image: ImageInspect): ServiceSpec {
+export function toServiceSpec(identity: Identity, container: ContainerInspect, image: ImageConfig): ServiceSpec {
   const { Config, HostConfig: host } = container
   const stack = { [STACK_LABEL]: identity.project }
   const { Type: logDriver, Config: logOptions } = host.LogConfig
   const hasDefaultLog = logDriver === 'json-file' && Object.keys(logOptions ?? {}).length === 0
   const task: TaskSpec = {
-    ContainerSpec: compact({ ...toProcess(container, image.Config ?? {}, stack), ...toConfinement(container, stack) }),
+    ContainerSpec: compact({ ...toProcess(container, image, stack), ...toConfinement(container, stack) }),
     Resources: toResources(host),
     RestartPolicy: toRestartPolicy(host.RestartPolicy),
     LogDriver: hasDefaultLog ? undefined : { Name: logDriver, Options: logOptions },

@@ -6,6 +6,7 @@ import type { EngineClient } from '../../client.ts'
 import { allEnded, finish, isLive, listTasks, unlessMissing, waitFor, type Waiting } from '../calls.ts'
 import { createHelperService } from './helpers.ts'
 import { containerOf, type NewService, type OldService } from '../model.ts'
+import { findContainerImage, findImage } from '../docker/container-image.ts'
 import type { DockerSource } from '../docker/source.ts'
 
 export type ImageChoice =
@@ -38,10 +39,8 @@ export async function chooseImage(access: ImageAccess, { spec, tasks }: OldServi
   // Compose names an image by its id once its tag has gone to another.
   const name = /^sha256:/.test(written) ? `${spec.Name?.toLowerCase()}:latest` : tagIn(written)
   const { node = source.firstId, container } = tasks[0] ?? {}
-  const local = await source
-    .find(node)
-    ?.json<ImageInspect>('GET', `/images/${container?.Image ?? written}/json`)
-    .catch(unlessMissing)
+  const engine = source.find(node)
+  const local = engine && (await (container ? findContainerImage(engine, container) : findImage(engine, written)))
   const pulled = local?.RepoDigests.find((each) => repositoryOf(familiar(each)) === repositoryOf(name))
   const pinned = written.includes('@') ? written : pulled?.replace(/.*@/, () => `${name}@`)
   const reference = pinned ?? name
