@@ -13,6 +13,7 @@ import {
   hasCode,
 } from '../shared/base/errors.ts'
 import type { ErrorClass } from '../shared/base/errors.ts'
+import { toPlainText } from '../shared/base/safe-text.ts'
 import { translateEngineError } from '../shared/causes/foreign-texts.ts'
 import type { EngineEndpoint } from './endpoint.ts'
 import { VERSION } from './version.ts'
@@ -28,6 +29,7 @@ const CLASS_OF_STATUS: Readonly<Record<number, ErrorClass>> = {
   503: 'unavailable',
 }
 
+const QUOTED_BYTES = 200
 const NO_RESPONSE = 'Is the machine up, and does its firewall allow this port?'
 const NETWORK_ADVICE: Readonly<Record<string, string>> = {
   ECONNREFUSED: 'Is essaimd running, and has an admin run "essaim api enable"?',
@@ -47,7 +49,12 @@ export function toConnectionError(error: unknown, endpoint: EngineEndpoint): Err
     return failedPrecondition('no-permission', `permission denied while trying to connect to the engine at ${url}`)
   if (/CERT|SSL|TLS|VERIFY|EPROTO/.test(code))
     return failedPrecondition('tls', `TLS with the engine at ${url} fails: ${messageOf(error).trim()}`, cause)
-  if (code.startsWith('HPE_')) return failedPrecondition('no-api', `${url} does not speak the Engine API`, cause)
+  if (code.startsWith('HPE_')) {
+    // Over ssh, the text comes from a login script, or from a cloud image that names the user to log in as.
+    const { rawPacket } = error as { readonly rawPacket?: Buffer }
+    const text = endpoint.kind === 'ssh' ? toPlainText(rawPacket?.toString('utf8', 0, QUOTED_BYTES) ?? '').trim() : ''
+    return failedPrecondition('no-api', `${url} does not speak the Engine API${text && `. It says: ${text}`}`, cause)
+  }
   if (code === 'ENOTFOUND')
     return unavailable('no-engine', `Cannot connect to the engine at ${url}: no such host`, cause)
   const advice =

@@ -87,7 +87,9 @@ export function createEngineClient(endpoint: EngineEndpoint, settings: ClientOpt
     endpoint,
     findEndpoint: () => calls.findEndpoint(),
     version: async () => calls.versionOf(await calls.contact()),
-    raw,
+    // An open connection would keep the command running if the caller does not read the response.
+    raw: (method, path, options) =>
+      raw(method, path, { ...options, headers: { ...options?.headers, Connection: 'close' } }),
     dial: () => dial(endpoint),
     async json<T>(method: string, path: string, options?: ApiCallOptions) {
       const response = await raw(method, path, options)

@@ -2,7 +2,6 @@
  * Finds the engine's address from `-H`, DOCKER_HOST, the context, or the default sockets. Also reads the TLS settings.
  */
 import { readFileSync } from 'node:fs'
-import type { Agent } from 'node:http'
 import { homedir } from 'node:os'
 import { join } from 'node:path'
 import type { Duplex } from 'node:stream'
@@ -25,8 +24,8 @@ export type EngineEndpoint =
       readonly url: string
       readonly tls?: TlsFiles
     }
-  /** Connects with `ssh HOST essaim system dial-stdio`: for each request, unless `agent` keeps connections open. */
-  | { readonly kind: 'ssh'; readonly destination: SshDestination; readonly url: string; readonly agent?: Agent }
+  /** Connects with `ssh HOST essaim system dial-stdio`. */
+  | { readonly kind: 'ssh'; readonly destination: SshDestination; readonly url: string }
 
 export interface SshDestination {
   readonly user?: string

@@ -35,7 +35,9 @@ async function ping(endpoint: EngineEndpoint, signal?: AbortSignal): Promise<Con
   try {
     const request = await open(endpoint, options)
     const [response] = (await once(request.end(), 'response')) as [IncomingMessage]
-    return { endpoint, headers: response.resume().headers }
+    // The next request can reuse the connection only after the end.
+    await once(response.resume(), 'end')
+    return { endpoint, headers: response.headers }
   } catch (error) {
     throw toConnectionError(error, endpoint)
   }

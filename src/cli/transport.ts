@@ -3,7 +3,7 @@
  * needed.
  */
 import type { ChildProcessByStdio } from 'node:child_process'
-import { request as httpRequest, type ClientRequest, type RequestOptions } from 'node:http'
+import { Agent, request as httpRequest, type ClientRequest, type RequestOptions } from 'node:http'
 import { connect, isIP, type Socket } from 'node:net'
 import { Duplex, type Readable, type Writable } from 'node:stream'
 import { failedPrecondition, unavailable } from '../shared/base/errors.ts'
@@ -21,12 +21,8 @@ async function createRequest(endpoint: EngineEndpoint, options: RequestOptions):
   switch (endpoint.kind) {
     case 'unix':
       return httpRequest({ ...options, socketPath: endpoint.path, agent: false })
-    case 'ssh': {
-      if (endpoint.agent) return httpRequest({ ...options, agent: endpoint.agent })
-      const tunnel = await dialThroughSsh(endpoint.destination)
-      // Do not set `agent` here. With it, Node ignores `createConnection`.
-      return httpRequest({ ...options, createConnection: () => tunnel })
-    }
+    case 'ssh':
+      return httpRequest({ ...options, agent: sshAgents.getOrInsertComputed(endpoint.destination, createSshAgent) })
     case 'tcp': {
       const base = { ...options, host: endpoint.host, port: endpoint.port, agent: false as const }
       if (endpoint.tls === undefined) return httpRequest(base)
@@ -36,6 +32,29 @@ async function createRequest(endpoint: EngineEndpoint, options: RequestOptions):
       return https.request({ ...base, servername, ...tlsOptions(endpoint.tls) })
     }
   }
+}
+
+/**
+ * Requests reuse their connections over ssh. A login takes long, a hardware key asks at each, and `ufw limit` refuses
+ * the sixth in 30 s.
+ */
+const sshAgents = new Map<SshDestination, Agent>()
+
+function createSshAgent(destination: SshDestination): Agent {
+  const agent = new Agent({ keepAlive: true })
+  agent.createConnection = (_options, done) => {
+    dialThroughSsh(destination).then(
+      (tunnel) => done?.(null, tunnel),
+      (error: unknown) => done?.(error as Error, undefined as never),
+    )
+    return undefined
+  }
+  return agent
+}
+
+/** Closes all connections over ssh. A later request opens a new one. */
+export function closeSshConnections(): void {
+  for (const agent of sshAgents.values()) agent.destroy()
 }
 
 /**
@@ -59,12 +78,7 @@ export async function dial(endpoint: EngineEndpoint): Promise<Socket> {
 
 /** Opens a connection for several requests, to any kind of endpoint. Returns before it is connected. */
 export async function dialForReuse(endpoint: EngineEndpoint): Promise<Duplex> {
-  if (endpoint.kind === 'ssh') {
-    // An HTTP agent calls these methods of a socket, which pipes do not have.
-    const ignore = (): void => undefined
-    const tunnel = await dialThroughSsh(endpoint.destination)
-    return Object.assign(tunnel, { ref: ignore, unref: ignore, setKeepAlive: ignore, setTimeout: ignore })
-  }
+  if (endpoint.kind === 'ssh') return dialThroughSsh(endpoint.destination)
   // The probes find a machine that has died, so that later requests do not wait on this connection.
   return (await dial(endpoint)).setNoDelay().setKeepAlive(true, 5_000)
 }
@@ -80,6 +94,8 @@ function tlsOptions({ ca, cert, key, verify }: TlsFiles): {
 
 /** Timeout for connecting, as in Docker's client. It overrides the user's ssh configuration. */
 const SSH_CONNECT_SECONDS = 30
+/** After three probes without a response, ssh ends. So no request waits for long on a machine that has died. */
+const SSH_PROBE_SECONDS = 15
 
 /**
  * The command that runs on the remote machine, in any login shell. It connects standard input and output to the
@@ -97,6 +113,8 @@ export function sshArguments({ user, host, port, socket }: SshDestination): read
   return [
     '-o',
     `ConnectTimeout=${SSH_CONNECT_SECONDS}`,
+    '-o',
+    `ServerAliveInterval=${SSH_PROBE_SECONDS}`,
     '-T',
     ...(user === undefined ? [] : ['-l', user]),
     ...(port === undefined ? [] : ['-p', port]),
@@ -138,7 +156,15 @@ export function toTunnel(child: ChildProcessByStdio<Writable, Readable, Readable
   stdout.on('error', (error) => tunnel.destroy(error))
   stdin.on('error', () => undefined)
   // The request also reports an error. Without this listener, an error after the request's end would stop the process.
-  return tunnel.on('error', () => undefined)
+  tunnel.on('error', () => undefined)
+  // An HTTP agent calls these methods of a socket. It unrefs an idle one, which must not keep the command running.
+  const handles = [child, stdin, stdout, child.stderr] as readonly (Pick<Socket, 'ref' | 'unref'> | null)[]
+  return Object.assign(tunnel, {
+    ref: () => handles.forEach((handle) => handle?.ref()),
+    unref: () => handles.forEach((handle) => handle?.unref()),
+    setKeepAlive: () => undefined,
+    setTimeout: () => undefined,
+  })
 }
 
 async function dialThroughSsh(destination: SshDestination): Promise<Duplex> {

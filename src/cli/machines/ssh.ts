@@ -10,7 +10,7 @@ import { join } from 'node:path'
 import type { Duplex, Readable } from 'node:stream'
 import { failedPrecondition, invalidArgument, systemErrorCode, unavailable } from '../../shared/base/errors.ts'
 import { runProgram } from '../../shared/base/program.ts'
-import { toPlainLines } from '../../shared/base/safe-text.ts'
+import { toPlainLines, toPlainText } from '../../shared/base/safe-text.ts'
 import { quoteWord } from '../../shared/syntax/shell.ts'
 import { createEngineClient, type EngineClient } from '../client.ts'
 import type { Cli } from '../command.ts'
@@ -23,6 +23,7 @@ const SSH_FAILED = 255
 const LOCAL_TIMEOUT_MS = 10_000
 /** So much of the end of a script's output is kept. */
 const MAX_OUTPUT_LENGTH = 100_000
+const MAX_REASON_LENGTH = 2_000
 
 /** A login script may print other lines. */
 const DESCRIBE = `say() { echo "essaim $1 $2"; }
@@ -71,13 +72,18 @@ export class SshMachine implements AsyncDisposable {
   }
 
   async #examine(cli: Cli): Promise<void> {
-    const lines = (await this.finish(this.#spawn(['sh', '-c', DESCRIBE]))).matchAll(/^essaim (\w+) (.*)$/gm)
+    const unfit = (why: string): Error => failedPrecondition('machine-unfit', `${why}. Nothing was changed`)
+    const result = await collectOutput(this.#spawn(['sh', '-c', DESCRIBE]))
+    const lines = toPlainLines(result.stdout).matchAll(/^essaim (\w+) (.*)$/gm)
     this.facts = {
       ...this.facts,
       ...Object.fromEntries([...lines].map(([, key = '', value = '']) => [key, value] as const)),
     }
     const { user, root, systemd, architecture } = this.facts
-    const unfit = (why: string): Error => failedPrecondition('machine-unfit', `${why}. Nothing was changed`)
+    // A cloud image runs a command of its own for root, which names the right user. Its status may be 0.
+    const said = toPlainText(result.stdout).trim().slice(-MAX_REASON_LENGTH)
+    if (said !== '' && user === '') throw unfit(`this login runs no commands, and says: ${said.replace(/\.$/, '')}`)
+    requireSuccess(result)
     if (!systemd || !['amd64', 'arm64'].includes(architecture))
       throw unfit('Essaim needs Debian or Ubuntu with systemd, on amd64 or arm64')
     if (root === '') throw unfit(`${user} is not root, and sudo is not installed`)
@@ -103,20 +109,7 @@ export class SshMachine implements AsyncDisposable {
 
   /** Sends the input, and returns the script's output. @throws with its error output, if it fails */
   async finish(child: ChildProcessWithoutNullStreams, input?: Readable): Promise<string> {
-    let stdout = ''
-    let stderr = ''
-    child.stdout.setEncoding('utf8').on('data', (text: string) => (stdout = (stdout + text).slice(-MAX_OUTPUT_LENGTH)))
-    child.stderr.setEncoding('utf8').on('data', (text: string) => (stderr = (stderr + text).slice(-2_000)))
-    if (input) input.on('error', (error) => child.emit('error', error)).pipe(child.stdin)
-    else child.stdin.end()
-    const [status] = (await once(child, 'close').catch((error: unknown) => {
-      child.kill()
-      const isMissing = systemErrorCode(error) === 'ENOENT' && child.pid === undefined
-      throw isMissing ? failedPrecondition('program-missing', 'ssh is not installed on this computer') : error
-    })) as [number | null]
-    if (status === 0) return toPlainLines(stdout)
-    const reason = toPlainLines(stderr).trim() || `a command has exited with status ${String(status)}`
-    throw status === SSH_FAILED ? unavailable('ssh', `ssh has failed: ${reason}`) : failedPrecondition('script', reason)
+    return requireSuccess(await collectOutput(child, input))
   }
 
   /**
@@ -145,11 +138,9 @@ export class SshMachine implements AsyncDisposable {
 
   get #options(): readonly string[] {
     // The ssh of Windows cannot share a connection.
+    if (process.platform === 'win32') return []
     const shared = ['ControlMaster=auto', `ControlPath="${join(this.#directory, 's')}"`, 'ControlPersist=300']
-    return ['ServerAliveInterval=15', ...(process.platform === 'win32' ? [] : shared)].flatMap((option) => [
-      '-o',
-      option,
-    ])
+    return shared.flatMap((option) => ['-o', option])
   }
 
   #spawn(command: readonly string[]): ChildProcessWithoutNullStreams {
@@ -159,4 +150,32 @@ export class SshMachine implements AsyncDisposable {
     child.stdin.on('error', () => undefined)
     return child
   }
+}
+
+interface ScriptResult {
+  readonly status: number | null
+  readonly stdout: string
+  readonly stderr: string
+}
+
+async function collectOutput(child: ChildProcessWithoutNullStreams, input?: Readable): Promise<ScriptResult> {
+  let stdout = ''
+  let stderr = ''
+  child.stdout.setEncoding('utf8').on('data', (text: string) => (stdout = (stdout + text).slice(-MAX_OUTPUT_LENGTH)))
+  child.stderr.setEncoding('utf8').on('data', (text: string) => (stderr = (stderr + text).slice(-MAX_REASON_LENGTH)))
+  if (input) input.on('error', (error) => child.emit('error', error)).pipe(child.stdin)
+  else child.stdin.end()
+  const [status] = (await once(child, 'close').catch((error: unknown) => {
+    child.kill()
+    const isMissing = systemErrorCode(error) === 'ENOENT' && child.pid === undefined
+    throw isMissing ? failedPrecondition('program-missing', 'ssh is not installed on this computer') : error
+  })) as [number | null]
+  return { status, stdout, stderr }
+}
+
+/** Returns the script's output. */
+function requireSuccess({ status, stdout, stderr }: ScriptResult): string {
+  if (status === 0) return toPlainLines(stdout)
+  const reason = toPlainLines(stderr).trim() || `a command has exited with status ${String(status)}`
+  throw status === SSH_FAILED ? unavailable('ssh', `ssh has failed: ${reason}`) : failedPrecondition('script', reason)
 }

@@ -1,9 +1,11 @@
 /** Opens both sides for one run of `essaim migrate`. */
 import type { SystemInfo } from '../../shared/api-types/system.ts'
 import { failedPrecondition } from '../../shared/base/errors.ts'
+import { createEngineClient } from '../client.ts'
 import type { Cli } from '../command.ts'
 import { toLines } from '../output/releases.ts'
 import { registryAuthOf } from '../registry-auth.ts'
+import { closeSshConnections } from '../transport.ts'
 import type { Waiting } from './calls.ts'
 import { Helpers } from './transfer/helpers.ts'
 import type { ImageAccess } from './transfer/images.ts'
@@ -46,7 +48,8 @@ export async function withSession(
 ): Promise<number> {
   const source = new DockerSource(options.from)
   const { endpoint } = cli.client()
-  const target = endpoint.kind === 'ssh' ? source.reuseLogins(endpoint) : cli.client()
+  // Over ssh, the move keeps to one manager: trying the others could take minutes of the pause.
+  const target = endpoint.kind === 'ssh' ? createEngineClient(endpoint) : cli.client()
   const remind = (obstacle: string): void => void cli.stderr.write(toLines([`  waiting: ${obstacle}`]))
   const waiting = { timeoutMs: options.timeoutMs, signal: cli.signal, now: () => cli.now(), remind }
   const helpers = new Helpers(source, target, waiting)
@@ -68,6 +71,6 @@ export async function withSession(
     return await work({ cli, options, source, target, helpers, journal, waiting, loginOf, say })
   } finally {
     await helpers.stop()
-    source.close()
+    closeSshConnections()
   }
 }

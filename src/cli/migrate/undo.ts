@@ -6,6 +6,7 @@ import { STACK_LABEL } from '../../shared/base/stack-labels.ts'
 import { routingOf } from '../../shared/compose/routes.ts'
 import { quoteWord } from '../../shared/syntax/shell.ts'
 import { confirmed } from '../confirm.ts'
+import { closeSshConnections } from '../transport.ts'
 import type { Migration } from './cluster/journal.ts'
 import { removeServices } from './cluster/services.ts'
 import { mountsOf, networksOf, targetKey, type DataItem } from './model.ts'
@@ -151,7 +152,7 @@ const describeUnnamed = ({ source }: MigrationSession, item: DataItem): string =
 export async function rollBack(session: MigrationSession, migration: Migration): Promise<void> {
   const timeoutMs = Math.max(session.waiting.timeoutMs, MIN_TIMEOUT_MS)
   const patient = ignoringInterrupts({ ...session, waiting: { ...session.waiting, timeoutMs } })
-  const failures = await withRetries(session, () => switchBack(patient, migration)).catch((cause: unknown) => {
+  const failures = await withRetries(() => switchBack(patient, migration)).catch((cause: unknown) => {
     const advice = `Neither side may be serving. Try again with: ${undoCommand(session, migration.names)}`
     throw failedPrecondition('migrate-undo', `cannot roll back to Docker: ${messageOf(cause)}\n${advice}`, { cause })
   })
@@ -163,14 +164,14 @@ export async function rollBack(session: MigrationSession, migration: Migration):
 }
 
 /** Each Ctrl-C also kills the ssh processes, and with them the requests that they carry. */
-async function withRetries<T>({ source }: MigrationSession, work: () => Promise<T>): Promise<T> {
+async function withRetries<T>(work: () => Promise<T>): Promise<T> {
   for (let attempt = 1; ; attempt += 1) {
     try {
       return await work()
     } catch (error) {
       if (attempt === MAX_ATTEMPTS || hasCode(error, 'migrate-timeout')) throw error
       // The idle connections have ended too, and each would fail one more attempt.
-      source.close()
+      closeSshConnections()
       await delay(RETRY_PAUSE_MS)
     }
   }

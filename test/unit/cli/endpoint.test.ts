@@ -29,7 +29,7 @@ for (const [url, words] of [
 
 test('an ssh URL cannot inject shell words or ssh options', () => {
   const args = sshArguments({ user: '-v', host: '-oProxyCommand=x', port: '22', socket: "/run/a';reboot;'.sock" })
-  assert.deepEqual(args.slice(2, -1), ['-T', '-l', '-v', '-p', '22', '--', '-oProxyCommand=x'])
+  assert.deepEqual(args.slice(4, -1), ['-T', '-l', '-v', '-p', '22', '--', '-oProxyCommand=x'])
   assert.match(args.at(-1) ?? '', /--host 'unix:\/\/\/run\/a'\\'';reboot;'\\''\.sock' system dial-stdio$/)
 })
 

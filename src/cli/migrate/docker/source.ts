@@ -1,12 +1,10 @@
 /** Connects to the engines of Docker's side. Volumes and `exec` are only available on their own node. */
-import { Agent } from 'node:http'
 import type { SystemInfo } from '../../../shared/api-types/system.ts'
 import { EssaimError, failedPrecondition, invalidArgument } from '../../../shared/base/errors.ts'
 import { tree } from '../../../shared/compose/values.ts'
 import { createEngineClient, type EngineClient } from '../../client.ts'
 import { parseHost, type EngineEndpoint } from '../../endpoint.ts'
 import type { NodeObject } from '../../swarm-types.ts'
-import { dialForReuse } from '../../transport.ts'
 import type { NamedMachine } from '../model.ts'
 
 /** Named explicitly: beside Essaim, the default socket would belong to essaimd. */
@@ -30,7 +28,6 @@ export const clusterIdOf = ({ Swarm }: SystemInfo): unknown => tree(Swarm.Cluste
 
 export class DockerSource {
   readonly #engines = new Map<string, EngineClient>()
-  readonly #agents: Agent[] = []
   /** The first address of `--from`: a manager, or a Compose host. */
   readonly first: EngineClient
   readonly #others: readonly EngineClient[]
@@ -42,8 +39,8 @@ export class DockerSource {
   id = ''
 
   constructor([first = '', ...others]: readonly string[]) {
-    this.first = this.#open(parseAddress(first))
-    this.#others = others.map((url) => this.#open(parseAddress(url)))
+    this.first = connectTo(parseAddress(first))
+    this.#others = others.map((url) => connectTo(parseAddress(url)))
   }
 
   /**
@@ -76,35 +73,13 @@ export class DockerSource {
   async #guess({ id, address }: NamedMachine): Promise<void> {
     const { endpoint } = this.first
     if (endpoint.kind !== 'ssh' || !/^[\da-f.:]+$/i.test(address)) return
-    const client = this.#open({
+    const client = connectTo({
       ...endpoint,
       destination: { ...endpoint.destination, host: address },
       url: `ssh://${address}`,
     })
     const info = await readInfo(client).catch(() => undefined)
     if (info?.Swarm.NodeID === id) this.#engines.set(id, client)
-  }
-
-  #open(endpoint: EngineEndpoint): EngineClient {
-    if (endpoint.kind !== 'ssh') return createEngineClient(endpoint)
-    return this.reuseLogins({ ...endpoint, destination: { socket: DOCKER_SOCKET, ...endpoint.destination } })
-  }
-
-  /**
-   * Returns a client whose connections stay open until `close`. A login for each request would add seconds to the
-   * pause.
-   */
-  reuseLogins(reused: EngineEndpoint & { readonly kind: 'ssh' }): EngineClient {
-    const agent = new Agent({ keepAlive: true })
-    agent.createConnection = (_options, done) => {
-      dialForReuse(reused).then(
-        (tunnel) => done?.(null, tunnel),
-        (error: unknown) => done?.(error as Error, undefined as never),
-      )
-      return undefined
-    }
-    this.#agents.push(agent)
-    return createEngineClient({ ...reused, agent })
   }
 
   find(nodeId: string): EngineClient | undefined {
@@ -121,15 +96,15 @@ export class DockerSource {
   hostname(nodeId: string): string {
     return this.nodes.find(({ id }) => id === nodeId)?.hostname ?? nodeId
   }
-
-  /** Closes the connections over ssh. A later request opens a new one. */
-  close(): void {
-    for (const agent of this.#agents) agent.destroy()
-  }
 }
 
 export const describeUnreachable = (hostname: string): string =>
   `Docker's node ${hostname} cannot be reached: start it, or add its address with another --from`
+
+function connectTo(endpoint: EngineEndpoint): EngineClient {
+  if (endpoint.kind !== 'ssh') return createEngineClient(endpoint)
+  return createEngineClient({ ...endpoint, destination: { socket: DOCKER_SOCKET, ...endpoint.destination } })
+}
 
 function parseAddress(url: string): EngineEndpoint {
   if (url.startsWith('/')) return parseHost(`unix://${url}`, undefined)
