@@ -165,6 +165,7 @@ const SIBLINGS = {
       'shared/ipam',
       'shared/volumes',
       'shared/service-spec/databases.ts',
+      'shared/service-spec/database-volumes.ts',
       'runtime',
       'overlay',
     ],

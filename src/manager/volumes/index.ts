@@ -36,13 +36,11 @@ export {
 } from './separation.ts'
 export { affectsTasks, standingOf, tasksUsing, type VolumeStanding } from './standing.ts'
 export {
-  findLostDatabase,
   isFromRelease,
   listDatabasePaths,
   listDatabaseVolumes,
   listPathsOf,
   listReportedVolumes,
-  listStartedTasks,
 } from './unnamed-databases.ts'
 export { formatRun, isUndone, listExpectedRuns, listMigrationRuns, listMissingRuns } from './migrations.ts'
 export { isAwaited, listStackVolumes, listWaiting, mayWriteTo, type MigrationRun } from './migrations.ts'

@@ -11,12 +11,10 @@ import {
   type TaskSpec,
   type Volume,
 } from '../../../proto/gen/objects.ts'
-import { GOES_WITH_LABEL, SCRATCH_LABEL } from '../../shared/api-types/slot-volumes.ts'
+import { GOES_WITH_LABEL } from '../../shared/api-types/slot-volumes.ts'
 import { resolvePath } from '../../shared/base/clean-path.ts'
-import { failedPrecondition } from '../../shared/base/errors.ts'
 import { SLOT_VOLUMES_LEVEL } from '../../shared/base/feature-level.ts'
 import { listMissingVolumes } from '../../shared/service-spec/database-volumes.ts'
-import { mayHaveRun } from '../../shared/service-spec/process.ts'
 import { locateDirectory } from '../../shared/service-spec/data-mounts.ts'
 import {
   DATABASES,
@@ -34,8 +32,6 @@ import {
 } from '../../shared/service-spec/slot-volumes.ts'
 import { toImageVolumes, withSlotVolumes } from '../../shared/service-spec/slot-volumes.ts'
 import { volumeKeys, type ReadView, type WriteView } from '../store/index.ts'
-import { isSameEndpoint, isSameTask } from '../task-rules/same-spec.ts'
-import { isDead, shouldRun } from '../task-rules/task-life.ts'
 import { isRemote } from './databases.ts'
 import { trackedMounts, writableMounts } from './mounts.ts'
 import { isDatabasePlace, listPlaces } from './places.ts'
@@ -113,31 +109,10 @@ export function listDatabaseVolumes(
   return toImageVolumes(listMissingVolumes({ ...container, hostname: hostname || '$HOSTNAME' }, { all, writable }))
 }
 
-/** Returns the live tasks that have a container, which may have written files. */
-export function listStartedTasks(view: ReadView, { id }: Service): readonly Task[] {
-  return [...view.tasks({ serviceId: id })].filter(
-    (task) =>
-      shouldRun(task) && !isDead(task) && mayHaveRun(task.status) && Boolean(task.status?.container?.containerId),
-  )
-}
-
-/**
- * Returns the directory of a database that an update loses, because its files end with a task that is replaced. Call
- * this after the update.
- *
- * @param old the service before the update
- */
-export function findLostDatabase(view: ReadView, old: Service): string | undefined {
-  const next = view.get('service', old.id)?.spec
-  if (next === undefined || old.jobStatus !== undefined || hasMountedDatabase(view, old)) return undefined
-  if (isSameTask(old.spec?.task, next.task) && isSameEndpoint(old.spec?.endpoint, next.endpoint)) return undefined
-  return listStartedTasks(view, old)
-    .flatMap((task) => listUnkeptDirectories(view, old, task))
-    .find((path) => !isScratch(next, path))
-}
-
-function listUnkeptDirectories(view: ReadView, service: Service, task: Task): readonly string[] {
+/** Returns the directories of a started task's database that end with the task. */
+export function listUnkeptDirectories(view: ReadView, service: Service, task: Task): readonly string[] {
   const server = findUnmountedServer(task)
+  if (hasMountedDatabase(view, service)) return []
   if (server === undefined || (server.database.kind !== 'etcd' && needsPeers(server.database.kind, task.spec)))
     return []
   // A node with an earlier version does not report the volumes of its images.
@@ -149,20 +124,6 @@ function listUnkeptDirectories(view: ReadView, service: Service, task: Task): re
   if (anonymous.length > 0) return isFromRelease(service) ? anonymous : []
   // A configuration file may have put the database into a mount.
   return writableMounts(task.spec).length > 0 ? [] : server.directories.slice(0, 1)
-}
-
-/**
- * Refuses a direct update that would lose a database, because such an update cannot ask. Call this after the update.
- * @throws failed-precondition `anonymous-data`
- */
-export function requireKeptDatabase(view: ReadView, old: Service): void {
-  const path = findLostDatabase(view, old)
-  if (path === undefined) return
-  throw failedPrecondition(
-    'anonymous-data',
-    `${nameOf(old)} would lose its database in ${path}, which ends with its task; copy the files out if you need them, ` +
-      `and set this service label for one update: ${SCRATCH_LABEL}=${path}`,
-  )
 }
 
 /** Returns the server of a started task whose files are in its container, because its image declares no volume. */

@@ -4,10 +4,11 @@ import { DATA_LABEL } from '../../../../shared/api-types/slot-volumes.ts'
 import { listUnusedVolumes } from '../../../../shared/service-spec/database-volumes.ts'
 import { classifyPaths, listLabelledPaths, listSlotPaths } from '../../../../shared/service-spec/slot-volumes.ts'
 import type { AnonymousPaths } from '../../../../shared/service-spec/slot-volumes.ts'
+import { listStartedTasks } from '../../../control/lost-databases.ts'
 import { keepMigratedData } from '../../../control/migrated-data.ts'
 import { containerOf } from '../../../facts/service-state.ts'
 import type { ReadView } from '../../../store/index.ts'
-import { listDatabaseVolumes, listPathsOf, listStartedTasks } from '../../../volumes/index.ts'
+import { listDatabaseVolumes, listPathsOf } from '../../../volumes/index.ts'
 
 /**
  * Divides the anonymous volumes of `spec` into data and scratch space.

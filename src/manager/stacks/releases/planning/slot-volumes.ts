@@ -11,8 +11,9 @@ import {
   withSlotVolumes,
   type AnonymousPaths,
 } from '../../../../shared/service-spec/slot-volumes.ts'
+import { findLostDatabase } from '../../../control/lost-databases.ts'
 import { volumeKeys, type ReadView } from '../../../store/index.ts'
-import { findLostDatabase, trackedMounts } from '../../../volumes/index.ts'
+import { trackedMounts } from '../../../volumes/index.ts'
 import { adoptVolumes, findAdoptionObstacle, findEarlierVolumes, listAdoptablePaths } from '../model/adoption.ts'
 import { choosePaths, listKeptDatabaseVolumes } from '../model/data-paths.ts'
 import { imageOf } from '../model/databases.ts'
