@@ -3,7 +3,7 @@ import { closeSync, openSync, readSync } from 'node:fs'
 import type { Readable } from 'node:stream'
 import { Allowance } from '../shared/base/allowance.ts'
 import { invalidArgument } from '../shared/base/errors.ts'
-import { decodeText, hasInvalidBytes, invalidEncoding } from '../shared/syntax/text.ts'
+import { decodeText, hasInvalidBytes, invalidEncoding } from '../shared/base/text.ts'
 
 /** Far more than people write. A larger file is refused, because it is a dump or an archive with the wrong name. */
 const MAX_FILE_MIB = 4

@@ -11,7 +11,7 @@ import type { Environment } from '../shared/compose/interpolate.ts'
 import { loadComposeFiles, withMemory, type ComposeLoadOptions } from '../shared/compose/load.ts'
 import { isRecord } from '../shared/compose/shapes.ts'
 import { parseLabels, parseText } from '../shared/compose/values.ts'
-import { hasInvalidBytes } from '../shared/syntax/text.ts'
+import { hasInvalidBytes } from '../shared/base/text.ts'
 import { currentDirectory, toComposePath } from './stack/directory.ts'
 
 export type Values = Readonly<Record<string, string>>

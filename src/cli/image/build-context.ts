@@ -7,7 +7,7 @@ import { buffer } from 'node:stream/consumers'
 import { IgnoreRules } from '../../shared/api-types/dockerignore.ts'
 import { invalidArgument } from '../../shared/base/errors.ts'
 import { readBytesIfPresent } from '../../shared/base/read-state.ts'
-import { decodeText } from '../../shared/syntax/text.ts'
+import { decodeText } from '../../shared/base/text.ts'
 import { packTar, type PackedFile } from '../tar.ts'
 
 export interface PackedContext {

@@ -2,7 +2,7 @@
 import { readFileSync } from 'node:fs'
 import { Command, Option } from 'commander'
 import { invalidArgument, systemErrorCode } from '../../shared/base/errors.ts'
-import { decodeText } from '../../shared/syntax/text.ts'
+import { decodeText } from '../../shared/base/text.ts'
 import {
   toConfiguration,
   mergeSettings,

@@ -8,7 +8,7 @@ import { Allowance } from '../base/allowance.ts'
 import { splitCleanPath } from '../base/clean-path.ts'
 import { invalidArgument } from '../base/errors.ts'
 import { Glob } from '../base/glob.ts'
-import { hasInvalidBytes, invalidEncoding, splitLines } from '../syntax/text.ts'
+import { hasInvalidBytes, invalidEncoding, splitLines } from '../base/text.ts'
 
 interface Rule {
   readonly glob: Glob

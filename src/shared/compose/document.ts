@@ -70,7 +70,7 @@ const EMPTY: YamlDocument = { value: {}, reset: [], override: [], lineOf: () => 
 export function readDocuments(
   file: string,
   options: DocumentOptions,
-  size: Allowance = createSizeLimit(),
+  size = createSizeLimit(),
 ): readonly ComposeDocument[] {
   const path = file === '-' ? undefined : resolveFilePath(options.directory, file)
   const text = path === undefined ? (options.stdin ?? '') : readText(options.directory, file)

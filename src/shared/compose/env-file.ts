@@ -1,7 +1,7 @@
 /** Parses `.env` and the files of `env_file`. Follows compose-spec, 05-services.md ("Env_file format"). */
 import type { VariableLine } from '../api-types/stack-variables.ts'
 import { invalidArgument } from '../base/errors.ts'
-import { hasInvalidBytes, invalidEncoding } from '../syntax/text.ts'
+import { hasInvalidBytes, invalidEncoding } from '../base/text.ts'
 import { escapeDollars, interpolate, listNames, valueOf, type Environment } from './interpolate.ts'
 import { createSizeLimit } from './limits.ts'
 

@@ -1,7 +1,7 @@
 /** The files that a Compose file may refer to, and their paths. Paths have the form of Linux. */
 import { resolvePath } from '../base/clean-path.ts'
 import { invalidArgument } from '../base/errors.ts'
-import { decodeText } from '../syntax/text.ts'
+import { decodeText } from '../base/text.ts'
 import { errorAt } from './errors.ts'
 
 /** The client reads them from its disk. A browser gets them from its user. */

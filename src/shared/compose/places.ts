@@ -31,7 +31,7 @@ export function locate(project: Project, place: string): string {
   return found?.document.where(found.path) ?? ''
 }
 
-/** Calls `read`, and adds the file and line to an error from `errorAt`. */
+/** @throws invalid-argument `compose-file` for an error that `read` has made with `errorAt`, with its file and line */
 export function withLines<T>(project: Project, read: () => T): T {
   try {
     return read()

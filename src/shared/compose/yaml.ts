@@ -6,7 +6,7 @@ import { isAlias, isMap, isNode, isScalar, isSeq, LineCounter, parseAllDocuments
 import type { Document, Node, Pair, ScalarTag, YAMLError, YAMLMap } from 'yaml'
 import type { Allowance } from '../base/allowance.ts'
 import { invalidArgument } from '../base/errors.ts'
-import { hasInvalidBytes, invalidEncoding, splitLines } from '../syntax/text.ts'
+import { hasInvalidBytes, invalidEncoding, splitLines } from '../base/text.ts'
 import type { Path } from './interpolate.ts'
 import { VALUE_BYTES } from './limits.ts'
 import { getOrCreate } from './maps.ts'

@@ -1,6 +1,6 @@
 /** Parses environment variables and host names, as flags and Compose files give them. */
 import { flagError } from './csv.ts'
-import { hasInvalidBytes, invalidEncoding, splitLines } from './text.ts'
+import { hasInvalidBytes, invalidEncoding, splitLines } from '../base/text.ts'
 
 type Variables = Readonly<Record<string, string | undefined>>
 

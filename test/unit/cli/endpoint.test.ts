@@ -11,6 +11,7 @@ import { sshArguments } from '../../../src/cli/transport.ts'
 for (const [url, destination] of [
   ['ssh://far', { host: 'far' }],
   ['ssh://me@far:2222', { user: 'me', host: 'far', port: '2222' }],
+  ['ssh://ann@corp.test@far', { user: 'ann@corp.test', host: 'far' }],
   ['ssh://far/run/my.sock', { host: 'far', socket: '/run/my.sock' }],
   ['ssh://[fd00::1]:22', { host: 'fd00::1', port: '22' }],
 ] as const) {

@@ -216,7 +216,6 @@ export function findMistake(draft: Draft, basis: Basis): Mistake | undefined {
     return undefined
   } catch (error) {
     const whole = withoutDirectory(messageOf(error)).replace(/\ncompose\.yaml:[^]*/, '')
-    // eslint-disable-next-line essaim/no-text-decisions -- the position in an error has a fixed format, as a compiler's
     const [, line] = /^compose\.yaml:(\d+)/.exec(whole) ?? []
     const message = whole
       .replace(/^compose\.yaml(:\d+)?: /, '')

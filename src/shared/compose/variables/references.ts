@@ -1,5 +1,5 @@
 /** Finds the places at which a project's Compose files refer to variables. */
-import { decodeText } from '../../syntax/text.ts'
+import { decodeText } from '../../base/text.ts'
 import { listReferences, type EnvLine } from '../env-file.ts'
 import { resolveFilePath } from '../files.ts'
 import { formatPlace, listNames, listRequiredNames, type Path } from '../interpolate.ts'

@@ -1,6 +1,6 @@
 /** Turns the bytes of a file that a user has saved into text. */
 import { legacyHookDecode } from '@exodus/bytes/encoding-lite.js'
-import { invalidArgument } from '../base/errors.ts'
+import { invalidArgument } from './errors.ts'
 
 /**
  * Follows a byte order mark, as PowerShell writes it, and otherwise takes UTF-8. Invalid bytes become U+FFFD, because
