@@ -71,6 +71,13 @@ test('a pull keeps the signature, which the pull of a task skips', async () => {
   assert.deepEqual(summary?.ImageData?.Identity?.Signature, [found])
 })
 
+test('a bundle is found although cosign 3 lists it with the type of its empty config', async () => {
+  const { index, attestation, signature } = await signedImage('cosign')
+  const referrers = [made.signature(attestation, {}, 'application/spdx+json'), signature]
+  const listed = referrers.map((each) => ({ ...each, artifactType: 'application/vnd.oci.empty.v1+json' }))
+  assert.deepEqual((await pulled(index, listing(...listed)))?.Signer, SIGNER)
+})
+
 test('a registry cannot move a signature to another image', async () => {
   const real = await signedImage('real')
   const forged = await signedImage('forged')
