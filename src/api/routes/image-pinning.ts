@@ -26,6 +26,8 @@ export interface ImageLookup {
   readonly pinned?: PinnedImage
   /** Why the registry has refused to respond. `pinned` is then a copy that may be outdated. */
   readonly refusal?: string
+  /** The refusal is a rate limit, and says nothing about the name or the login. */
+  readonly isRateLimited?: boolean
   /** The same for a registry that is down, or cannot be reached. */
   readonly outage?: string
   /** `pinned` comes from a registry. It was not built or loaded on a manager. */
@@ -93,12 +95,17 @@ export async function pinImages(
 
 function chooseVersion(
   image: string,
-  { pinned, refusal }: ImageLookup,
+  { pinned, refusal, outage }: ImageLookup,
   before: PinnedImage | undefined,
 ): { readonly pinned: PinnedImage | undefined; readonly warnings: readonly string[] } {
   if (refusal === undefined) {
-    const stale = `image ${image} is neither in a registry that responds nor on a manager; the service keeps its version`
-    return { pinned: pinned ?? before, warnings: pinned === undefined ? [stale] : [] }
+    const reason = outage === undefined ? '' : ` (${outage})`
+    const stale = `image ${image} is neither in a registry that responds${reason} nor on a manager; the service keeps its version`
+    if (pinned === undefined) return { pinned: before, warnings: [stale] }
+    // The user of an update expects a newer version. A new service only needs one.
+    if (outage === undefined || before === undefined) return { pinned, warnings: [] }
+    const failed = `cannot look up the current version of ${image} (${outage})`
+    return { pinned, warnings: [`${failed}; the service gets a manager's copy, which may be older`] }
   }
   const refused = `the registry refuses to name the current version of ${image} (${refusal})`
   if (before === undefined)

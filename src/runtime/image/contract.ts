@@ -307,11 +307,12 @@ export interface ImageService {
   /**
    * Asks the registry for the manifest and platforms of a reference.
    *
+   * @param options `onRateLimit` is called before each wait for the registry's rate limit
    * @throws the same errors as `pull`
    */
   distribution(
     reference: string,
-    options: { readonly auth?: AuthConfig; readonly signal?: AbortSignal },
+    options: { readonly auth?: AuthConfig; readonly signal?: AbortSignal; readonly onRateLimit?: () => void },
   ): Promise<DistributionInspect>
   /** Returns the config of an image in its registry, without pulling it. @throws the same errors as `pull` */
   remoteConfig(

@@ -15,8 +15,7 @@ import { requireLeastRate } from './least-rate.ts'
 import { ManifestCache } from './manifest-cache.ts'
 import { pinned, refusePlainHttp, RegistryPolicy } from './destinations.ts'
 import { resolveEndpoints, readCertificates, type RegistryEndpoint, type RegistryOptions } from './endpoints.ts'
-
-const USER_AGENT = 'essaim/0.1 (linux)'
+import { Retries, type RetryOptions } from './retries.ts'
 
 /** Timeouts while the registry sends no data. After that, a download resumes where it stopped. */
 const CONNECT_TIMEOUT_MS = 15_000
@@ -33,10 +32,12 @@ export class RegistryConnections {
   readonly #clock: Clock
   readonly #dispatchers = new Map<string, Dispatcher>()
   readonly #manifests = new ManifestCache()
+  readonly #retries: Retries
 
   constructor(options: { readonly registry: RegistryOptions; readonly clock: Clock }) {
     this.#options = options.registry
     this.#clock = options.clock
+    this.#retries = new Retries(options.clock)
   }
 
   async stop(): Promise<void> {
@@ -54,28 +55,28 @@ export class RegistryConnections {
     purpose: 'pull' | 'push',
     auth: AuthConfig,
     action: (client: RegistryClient) => Promise<T>,
-    signal?: AbortSignal,
+    { signal, onRateLimit }: RetryOptions = {},
   ): Promise<T> {
     let last: unknown
     for (const endpoint of await resolveEndpoints(domain, this.#options, purpose)) {
       try {
-        return await action(await this.client(endpoint, endpoint.isMirror ? {} : auth))
+        return await action(await this.client(endpoint, endpoint.isMirror ? {} : auth, onRateLimit))
       } catch (error) {
         signal?.throwIfAborted()
         if (!endpoint.isMirror && !isUnreachable(error)) throw error
         // An insecure registry is tried over HTTPS, then HTTP. If the HTTP port refuses the connection, the HTTPS error
         // is more useful.
-        last = last !== undefined && isRefused(error) ? last : error
+        last = isUnreachable(last) && isRefused(error) ? last : error
       }
     }
     throw last
   }
 
-  async client(endpoint: RegistryEndpoint, auth: AuthConfig): Promise<RegistryClient> {
+  async client(endpoint: RegistryEndpoint, auth: AuthConfig, onRateLimit?: () => void): Promise<RegistryClient> {
     const dispatcher = await this.dispatcher(endpoint)
     const credentials = new Credentials({ auth, dispatcher, clock: this.#clock })
-    const shared = { userAgent: USER_AGENT, manifests: this.#manifests, clock: this.#clock }
-    return new RegistryClient({ endpoint, dispatcher, credentials, ...shared })
+    const shared = { manifests: this.#manifests, retries: this.#retries, clock: this.#clock }
+    return new RegistryClient({ endpoint, dispatcher, credentials, onRateLimit, ...shared })
   }
 
   async dispatcher(endpoint: RegistryEndpoint): Promise<Dispatcher> {
@@ -136,23 +137,11 @@ function makeDispatcher(
     allowH2: false,
   }
   // A proxy would resolve the name again.
-  const direct = addresses && { noProxy: alsoWithoutProxy(registry.hostname) }
-  const dispatcher = usesProxy()
-    ? new undici.EnvHttpProxyAgent({ ...options, ...direct, requestTls: secure })
-    : new undici.Agent(options)
+  const dispatcher = undici.createAgent(options, addresses && registry.hostname)
   return dispatcher.compose(
     policy.interceptor,
     ...(registry.protocol === 'https:' && tls.verify ? [refusePlainHttp] : []),
   )
-}
-
-const usesProxy = (): boolean =>
-  ['http_proxy', 'https_proxy', 'HTTP_PROXY', 'HTTPS_PROXY'].some((name) => (process.env[name] ?? '') !== '')
-
-/** Returns the machine's exceptions from its proxy, and this host. */
-function alsoWithoutProxy(host: string): string {
-  const exceptions = process.env['no_proxy'] ?? process.env['NO_PROXY'] ?? ''
-  return exceptions === '*' ? exceptions : `${exceptions},${host}`
 }
 
 function isUnreachable(error: unknown): boolean {

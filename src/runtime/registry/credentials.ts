@@ -4,9 +4,10 @@
  */
 import type { Dispatcher } from 'undici'
 import type { Clock } from '../../shared/base/clock.ts'
-import { EssaimError, unauthenticated } from '../../shared/base/errors.ts'
+import { EssaimError, unauthenticated, unlessMalformed } from '../../shared/base/errors.ts'
 import type { AuthConfig } from '../../shared/api-types/images.ts'
-import { DOWNLOAD_HEADER } from './destinations.ts'
+import { DOWNLOAD_HEADERS } from './destinations.ts'
+import { parseChallenges, type Challenge } from './headers.ts'
 import { followRedirects } from './redirects.ts'
 import { networkError, registryError } from './registry-error.ts'
 
@@ -24,6 +25,11 @@ export class Credentials {
   readonly #dispatcher: Dispatcher
   readonly #clock: Clock
   readonly #tokens = new Map<string, { readonly token: string; readonly endsMs: number }>()
+  /**
+   * The scopes that the registry has demanded, by those of the request. It may have other names for them than we
+   * expect, as ECR Public and caching proxies do.
+   */
+  readonly #demandedScopes = new Map<string, readonly string[]>()
   #challenge: Challenge | undefined
 
   constructor(options: { readonly auth: AuthConfig; readonly dispatcher: Dispatcher; readonly clock: Clock }) {
@@ -47,12 +53,13 @@ export class Credentials {
   }
 
   /**
-   * Reads the challenge of a 401 response.
+   * Reads the challenge of a 401 response to a request with these scopes.
    *
+   * @param sent the request's `authorization`. A concurrent request may have learned the scheme since then
    * @returns whether a retry can succeed
    * @throws unauthenticated `no-basic-auth`
    */
-  learn(header: string): boolean {
+  learn(header: string, scopes: readonly string[], sent: string | undefined): boolean {
     const challenges = parseChallenges(header)
     const bearer = challenges.find(
       (challenge) => challenge.scheme === 'bearer' && challenge.parameters['realm'] !== undefined,
@@ -62,11 +69,11 @@ export class Credentials {
     if (next === undefined) return false
     if (next === basic && this.#basic() === undefined)
       throw unauthenticated('no-basic-auth', 'no basic auth credentials', { facts: { registryCode: 'UNAUTHORIZED' } })
-    const repeated = this.#challenge?.scheme === next.scheme
     this.#challenge = next
+    this.#demandedScopes.set(scopes.join(' '), next.parameters['scope']?.split(' ') ?? [])
     // A token may have expired, so a new one is requested. Refused basic credentials stay refused.
-    if (repeated && next.scheme === 'bearer') this.#tokens.clear()
-    return !(repeated && next.scheme === 'basic')
+    if (sent !== undefined) this.#tokens.clear()
+    return next === bearer || sent !== this.#basic()
   }
 
   #basic(): string | undefined {
@@ -80,9 +87,7 @@ export class Credentials {
     const key = scopes.join(' ')
     const known = this.#tokens.get(key)
     if (known !== undefined && known.endsMs - RENEWAL_MARGIN_MS > this.#clock.monotonicMs()) return known.token
-    const requestedScopes = [
-      ...new Set([...scopes, ...(scopes.length === 0 ? (challenge.parameters['scope'] ?? '').split(' ') : [])]),
-    ].filter((scope) => scope !== '')
+    const requestedScopes = [...new Set([...scopes, ...(this.#demandedScopes.get(key) ?? [])])].filter(Boolean)
     const response = await this.#askTokenServer(challenge, requestedScopes, signal)
     const token =
       typeof response['token'] === 'string' && response['token'] !== '' ? response['token'] : response['access_token']
@@ -107,7 +112,7 @@ export class Credentials {
     const service = challenge.parameters['service'] ?? ''
     const identity = this.#auth.identitytoken
     const method = identity === undefined || identity === '' ? 'GET' : 'POST'
-    const headers: Record<string, string> = { [DOWNLOAD_HEADER]: '1' }
+    const headers: Record<string, string> = { ...DOWNLOAD_HEADERS }
     let body: string | null = null
     if (identity !== undefined && identity !== '') {
       headers['content-type'] = 'application/x-www-form-urlencoded'
@@ -156,13 +161,13 @@ export class Credentials {
       signal?.throwIfAborted()
       throw error instanceof EssaimError ? error : networkError(method, realm.origin + realm.pathname, error)
     }
-    if (response.statusCode < 200 || response.statusCode > 299)
-      throw registryError(response.statusCode, realm.origin + realm.pathname, text)
-    try {
-      return JSON.parse(text) as Readonly<Record<string, unknown>>
-    } catch {
+    const { statusCode: status } = response
+    if (status < 200 || status > 299)
+      throw registryError({ status, url: realm, headers: response.headers, body: text }, this.#clock.wallMs())
+    const document = unlessMalformed((): unknown => JSON.parse(text))
+    if (typeof document !== 'object' || document === null)
       throw unauthenticated('no-token', 'unable to decode token response')
-    }
+    return document as Readonly<Record<string, unknown>>
   }
 }
 
@@ -176,37 +181,4 @@ export async function readText(response: Dispatcher.ResponseData, limit: number)
     if (length >= limit) break
   }
   return Buffer.concat(parts).subarray(0, limit).toString('utf8')
-}
-
-interface Challenge {
-  /** In lower case. */
-  readonly scheme: string
-  /** The keys are in lower case. */
-  readonly parameters: Readonly<Record<string, string>>
-}
-
-/** Only this much of a header is parsed. Real registries send shorter ones. */
-const LONGEST_HEADER = 16_384
-
-/**
- * Returns all challenges in a `WWW-Authenticate` header. Ignores everything after a syntax error. Source: RFC 9110,
- * section 11; distribution's token authentication.
- */
-export function parseChallenges(header: string): readonly Challenge[] {
-  const challenges: { scheme: string; parameters: Record<string, string> }[] = []
-  const pattern =
-    /\s*(?:,\s*)?(?:([!#$%&'*+.^_`|~\w-]+)\s*=\s*(?:"((?:[^"\\]|\\.)*)"|([^\s,"]+))|([!#$%&'*+.^_`|~\w-]+)(?=\s|$|,))/y
-  const text = header.slice(0, LONGEST_HEADER)
-  while (pattern.lastIndex < text.length) {
-    const match = pattern.exec(text)
-    if (match === null) break
-    const [, key, quoted, plain, scheme] = match
-    if (scheme !== undefined) challenges.push({ scheme: scheme.toLowerCase(), parameters: {} })
-    else if (key !== undefined) {
-      const current = challenges.at(-1)
-      if (current !== undefined)
-        current.parameters[key.toLowerCase()] = quoted?.replaceAll(/\\(.)/g, '$1') ?? plain ?? ''
-    }
-  }
-  return challenges
 }

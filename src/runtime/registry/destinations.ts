@@ -17,6 +17,9 @@ import { permissionDenied } from '../../shared/base/errors.ts'
  */
 export const DOWNLOAD_HEADER = 'essaim-download'
 
+/** For every request of a pull or download. Some servers refuse requests without a User-Agent. */
+export const DOWNLOAD_HEADERS = { [DOWNLOAD_HEADER]: '1', 'user-agent': 'essaim' } as const
+
 const LINK_LOCAL = toBlockList(['fe80::/10', ...METADATA_RANGES.ip, ...METADATA_RANGES.ip6])
 
 function toBlockList(ranges: readonly string[]): BlockList {

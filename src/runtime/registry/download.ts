@@ -5,15 +5,14 @@ import { sleep, type Clock } from '../../shared/base/clock.ts'
 import { EssaimError, dataLoss, unavailable } from '../../shared/base/errors.ts'
 import type { ContentStore, Ingest } from '../image/content-store.ts'
 import type { ProgressMeter } from '../image/progress.ts'
-import { headerText, pullScope, type RegistryClient } from './client.ts'
+import { pullScope, type RegistryClient } from './client.ts'
+import { headerText } from './headers.ts'
 import { LEAST_BYTES } from './least-rate.ts'
 import { networkError } from './registry-error.ts'
+import { transferDelayS } from './retries.ts'
 
 /** Opens a blob at a byte offset. Returns the actual start, which is 0 when the source cannot resume. */
 export type BlobOpener = (start: number) => Promise<{ readonly body: Readable; readonly start: number }>
-
-/** Delay after the first failure. It doubles with each further failure: 1, 2, 4, 8 s. */
-const FIRST_WAIT_MS = 1_000
 
 export interface DownloadOptions {
   readonly content: ContentStore
@@ -62,18 +61,13 @@ async function receiveAll(ingest: Ingest, options: DownloadOptions): Promise<voi
       return
     } catch (error) {
       options.signal?.throwIfAborted()
-      if (!isRetryable(error)) throw error
       failures = ingest.size >= before + LEAST_BYTES ? 1 : failures + 1
-      if (failures >= options.attempts) throw error
-      const waitMs = FIRST_WAIT_MS * 2 ** (failures - 1)
-      options.onRetry(waitMs / 1000)
-      await sleep(options.clock, waitMs, options.signal)
+      const delayS = transferDelayS(error, failures)
+      if (delayS === undefined || failures >= options.attempts) throw error
+      options.onRetry(delayS)
+      await sleep(options.clock, delayS * 1_000, options.signal)
     }
   }
-}
-
-function isRetryable(error: unknown): boolean {
-  return !(error instanceof EssaimError) || error.retryable
 }
 
 /** Makes one attempt, which continues where the last one stopped. */

@@ -12,5 +12,6 @@
 export { DEFAULT_REGISTRY_OPTIONS, type RegistryOptions } from './endpoints.ts'
 export type { BlobSource } from './peer-contract.ts'
 export { bareHost, DOWNLOAD_HEADER, DownloadPolicy, type LoopbackAccess } from './destinations.ts'
+export { isMissingImage } from './registry-error.ts'
 export { requireLeastRate } from './least-rate.ts'
 export { PEER_PATH, httpPeer, serveBlobs, type PeerRequest, type Permit } from './peer.ts'

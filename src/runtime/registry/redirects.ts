@@ -2,7 +2,8 @@
 import type { Dispatcher } from 'undici'
 import { unavailable } from '../../shared/base/errors.ts'
 
-const MOST_REDIRECTS = 5
+/** As in Go. */
+export const MOST_REDIRECTS = 10
 const REDIRECT_STATUSES = [301, 302, 303, 307, 308]
 
 /**
@@ -15,7 +16,7 @@ const REDIRECT_STATUSES = [301, 302, 303, 307, 308]
 export async function followRedirects(
   first: URL,
   send: (url: URL) => Promise<Dispatcher.ResponseData>,
-  mayFollow: (target: URL) => boolean,
+  mayFollow: (target: URL, status: number) => boolean,
 ): Promise<Dispatcher.ResponseData> {
   let url = first
   for (let redirects = 0; redirects <= MOST_REDIRECTS; redirects += 1) {
@@ -23,7 +24,7 @@ export async function followRedirects(
     const { location = '' } = response.headers
     if (!REDIRECT_STATUSES.includes(response.statusCode) || location === '') return response
     const target = URL.parse(String(location), url.href)
-    if (target !== null && !mayFollow(target)) return response
+    if (target !== null && !mayFollow(target, response.statusCode)) return response
     await response.body.dump()
     url = requireSafeTarget(target, url)
   }

@@ -4,10 +4,9 @@ import type { Clock } from '../../shared/base/clock.ts'
 import { invalidArgument, unavailable } from '../../shared/base/errors.ts'
 import { trustSystemAuthorities } from '../../shared/base/internet.ts'
 import { requireLeastRate } from './least-rate.ts'
-import { DOWNLOAD_HEADER, DownloadPolicy, type LoopbackAccess } from './destinations.ts'
+import { DOWNLOAD_HEADERS, DownloadPolicy, type LoopbackAccess } from './destinations.ts'
+import { MOST_REDIRECTS } from './redirects.ts'
 import { networkError } from './registry-error.ts'
-
-const MOST_REDIRECTS = 5
 
 /**
  * Returns the body of the response. A URL without a scheme uses HTTP, as in Docker.
@@ -23,10 +22,10 @@ export async function openRemoteArchive(
 ): Promise<Readable> {
   const url = URL.parse(/^https?:\/\//.test(text) ? text : `http://${text}`)
   if (url === null) throw invalidArgument('bad-url', `invalid URL: ${text}`)
-  const { EnvHttpProxyAgent, interceptors, request } = await import('./undici.ts')
+  const { createAgent, interceptors, request } = await import('./undici.ts')
   trustSystemAuthorities()
   const policy = new DownloadPolicy(url.hostname, loopback)
-  const dispatcher = new EnvHttpProxyAgent({ connect: { lookup: policy.lookup } }).compose(
+  const dispatcher = createAgent({ connect: { lookup: policy.lookup } }).compose(
     requireLeastRate(clock, { fromRequest: true }),
     policy.interceptor,
     interceptors.redirect({ maxRedirections: MOST_REDIRECTS }),
@@ -34,7 +33,7 @@ export async function openRemoteArchive(
   try {
     const response = await request(url, {
       dispatcher,
-      headers: { [DOWNLOAD_HEADER]: '1' },
+      headers: DOWNLOAD_HEADERS,
       ...(signal === undefined ? {} : { signal }),
     })
     if (response.statusCode === 200) return response.body.once('close', () => void dispatcher.close())

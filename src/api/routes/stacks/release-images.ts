@@ -12,7 +12,7 @@ import { PULL } from '../../../shared/releases/choices.ts'
 import { isSameImage, isVersionOf } from '../../../shared/syntax/image-reference.ts'
 import { badRelease } from '../../convert/releases.ts'
 import type { DataCheckDeps } from './data-checks.ts'
-import { findRunningVersion, withImage, type PinnedImage, type PinnedSpec } from '../image-pinning.ts'
+import { findRunningVersion, withImage, type ImageLookup, type PinnedImage, type PinnedSpec } from '../image-pinning.ts'
 import type { FoundConfig, ImageConfigLookup } from './route-ports.ts'
 import { chooseVersions, type SentService, type TagChoices, type TagMode, type TagUse } from './tag-choices.ts'
 import { createPin, imageOf, isTag, lookUp, MAX_CONCURRENT_LOOKUPS } from './tag-lookups.ts'
@@ -76,8 +76,9 @@ export async function pinAll(
   const namesNewer = expectsNewest || sent.NamesNewerImages === true
   const warnings = [...pinned.flatMap((each) => each?.warnings ?? []), ...describeKeptTags(choices, namesNewer)]
   // An image that the stack names already has had its warning. It must not block the repair of something else.
-  for (const image of new Set(pinned.flatMap((each) => each?.unknownImage ?? [])))
-    if (!running.includes(image)) warnings.push(await checkUnknownImage(ctx, deps, image))
+  const unknown = new Map(pinned.flatMap((each) => (each?.unknownImage ? [[each.unknownImage, each.lookup]] : [])))
+  for (const [image, lookup] of unknown)
+    if (!running.includes(image)) warnings.push(await checkUnknownImage(ctx, deps, image, lookup))
   const { failedLookups, foundVersions } = choices
   const missedImages = expectsNewest ? choices.missedImages : []
   const read = await readImages(ctx, deps, { stack, existing, builds }, services)
@@ -211,17 +212,23 @@ async function checkUnknownImage(
   { signal }: ReleaseCaller,
   { peers }: ReleaseImageDeps,
   reference: string,
+  lookup: ImageLookup = {},
 ): Promise<string> {
   const responses = await peers.askAll('images.find', { reference }, { signal, timeoutMs: FIND_TIMEOUT_MS })
-  const problem = `cannot find the image ${reference} in its registry or on`
+  const reason = lookup.refusal ?? lookup.outage
+  const problem = `cannot find the image ${reference} in its registry${reason ? ` (${reason})` : ''} or on`
+  const advice = adviseOnUnknownImage(lookup)
   if (responses.some(({ reply }) => reply === undefined || reply.image !== undefined))
-    return `${problem} a manager; check its name, or load it on each node`
-  const advice =
-    'for a private image, log in and add --with-registry-auth; if only workers reach the registry, add --resolve-image never'
-  throw failedPrecondition(
-    'image-unavailable',
-    `${problem} any node; check its name, and that the managers reach the registry; ${advice}`,
-  )
+    return `${problem} a manager; ${advice}, or load it on each node`
+  throw failedPrecondition('image-unavailable', `${problem} any node; ${advice}`)
+}
+
+function adviseOnUnknownImage({ outage, isRateLimited }: ImageLookup): string {
+  const logIn = 'log in and add --with-registry-auth'
+  if (isRateLimited === true) return `try again later, or ${logIn} for a higher limit`
+  // Some registries hide a private image behind "not found".
+  if (outage === undefined) return `check its name; for a private image, ${logIn}`
+  return 'check its name, and that the managers reach the registry; if only workers do, add --resolve-image never'
 }
 
 /** Returns the image that a service runs, if the file still names the image with which it was deployed. */

@@ -17,7 +17,8 @@ import type { Clock } from '../../../shared/base/clock.ts'
 import { messageOf, notFound, unavailable } from '../../../shared/base/errors.ts'
 import { untilAborted } from '../../../shared/base/lifecycle.ts'
 import { trustSystemAuthorities } from '../../../shared/base/internet.ts'
-import { EnvHttpProxyAgent, request } from '../../registry/undici.ts'
+import { DOWNLOAD_HEADERS } from '../../registry/destinations.ts'
+import { createAgent, request } from '../../registry/undici.ts'
 import { sha256Digest } from '../../layers/chain.ts'
 
 export interface TrustSource {
@@ -72,7 +73,7 @@ export class TrustRoots {
   async #update(): Promise<TrustRoot> {
     const limit = new AbortController()
     const timer = this.#clock.after(UPDATE_LIMIT_MS, () => limit.abort(new Error('no response in time')))
-    const dispatcher = new EnvHttpProxyAgent()
+    const dispatcher = createAgent()
     const fetcher = new ProxyAwareFetcher(dispatcher, limit.signal)
     try {
       return await this.#read(fetcher, { forceCache: false })
@@ -131,8 +132,9 @@ class ProxyAwareFetcher extends BaseFetcher {
     trustSystemAuthorities()
     const signal = this.#signal
     signal.throwIfAborted()
+    const options = { dispatcher: this.#dispatcher, headers: DOWNLOAD_HEADERS, signal }
     // undici ignores the signal while it connects.
-    const { statusCode, body } = await untilAborted(request(url, { dispatcher: this.#dispatcher, signal }), signal)
+    const { statusCode, body } = await untilAborted(request(url, options), signal)
     if (statusCode === 200) return Readable.toWeb(body) as ReadableStream<Uint8Array<ArrayBuffer>>
     await body.dump()
     throw new DownloadHTTPError(`status ${statusCode} for ${url}`, statusCode)
