@@ -32,6 +32,7 @@ import { deriveSnapshotKey } from './keys.ts'
 import type { Granted, Permits } from './permits.ts'
 import type { JobErrors, SaveRequest } from '../../shared/peer/calls/backup.ts'
 import { IMAGES, STATE, type TargetSession } from './session.ts'
+import { copyFromWorkers } from './worker-images.ts'
 
 export interface BackupJobComponents {
   readonly clock: Clock
@@ -247,7 +248,7 @@ export async function saveImages(job: BackupJob): Promise<void> {
   const failures: string[] = []
   for (const image of item?.images ?? []) {
     if (kept.includes(image.reference) || (await isInRegistry(job, image))) continue
-    await saveImage(job, image.reference).catch((error: unknown) => {
+    await saveImage(job, image).catch((error: unknown) => {
       // The lost image of an old release cannot be recovered, so it must not make every future backup fail.
       if (image.need === ImageNeed.RUNS || !hasCode(error, 'no-such-image')) failures.push(messageOf(error))
     })
@@ -276,12 +277,14 @@ async function isInRegistry(job: BackupJob, { reference, registryAuth }: Service
 }
 
 /**
- * Backs up an image from the first manager that has it. Workers are never asked, because they must not control the code
- * that a restored cluster runs.
+ * Backs up an image from the first manager that has it. Workers never upload one, because they must not control the
+ * code that a restored cluster runs.
  */
-async function saveImage(job: BackupJob, reference: string): Promise<void> {
+async function saveImage(job: BackupJob, { reference, need }: ServiceImage): Promise<void> {
   const { peers, session, signal } = job
   await session.prepare(IMAGES)
+  // A registry may delete a version whose tag has moved. Older releases are not worth the space on a manager.
+  if (need === ImageNeed.RUNS) await copyFromWorkers(job, reference)
   for (const nodeId of peers.managers()) {
     await using granted = job.grant(IMAGES, nodeId, 'append')
     try {
