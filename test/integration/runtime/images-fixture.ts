@@ -16,7 +16,7 @@ import {
 } from 'node:fs'
 import { createServer } from 'node:net'
 import { join } from 'node:path'
-import type { ProgressMessage } from '../../../src/shared/api-types/images.ts'
+import type { AuthConfig, ProgressMessage } from '../../../src/shared/api-types/images.ts'
 import { systemClock } from '../../../src/shared/base/clock.ts'
 import { silentLogger } from '../../../src/shared/base/logger.ts'
 import { createImages, type ImageService, type ImageUser } from '../../../src/runtime/image/index.ts'
@@ -104,6 +104,19 @@ export async function importBusybox(
     reference,
     changes: ['CMD ["sleep", "1000"]', 'LABEL made=here'],
   })
+}
+
+/** Pushes a new version of the tag, and returns its digest. */
+export async function pushBusybox(
+  place: ScratchArea,
+  store: Store,
+  reference: string,
+  auth: AuthConfig,
+): Promise<string> {
+  await importBusybox(place, store, reference, 16)
+  const progress = lines()
+  await store.images.push(reference, { auth, progress: progress.sink })
+  return (progress.all.at(-1)?.aux as { Digest: string }).Digest
 }
 
 export function lines(): {

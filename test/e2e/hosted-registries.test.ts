@@ -1,0 +1,122 @@
+/** The same deployments and updates against the personalities of Docker Hub, GHCR, ECR and GitLab. */
+// Needs: docker-registry restic
+import assert from 'node:assert/strict'
+import { execFileSync } from 'node:child_process'
+import { mkdirSync } from 'node:fs'
+import { join } from 'node:path'
+import { after, before, test } from 'node:test'
+import { createScratchArea, openStore, pushBusybox, startRegistry } from '../integration/runtime/images-fixture.ts'
+import { TestCluster } from '../kit/cluster.ts'
+import { HostedRegistry, loginOf } from '../kit/hosted-registry.ts'
+import { DOCKER_HUB, GITLAB, PERSONALITIES, type Personality } from '../kit/registry-personalities.ts'
+import { TestUsers } from '../kit/users.ts'
+
+const PREFIX = '198.18.60'
+/** The registries run in this process, which joins the network of the hosts under this address. */
+const ADDRESS = `${PREFIX}.30`
+
+const place = createScratchArea()
+const ci = await openStore(place, 'ci', { insecure: [ADDRESS] })
+let cluster: TestCluster
+let users: TestUsers
+
+before(async () => {
+  const flags = ['--insecure-registry', ADDRESS]
+  cluster = await TestCluster.start({ name: 'e2hosted', prefix: PREFIX, hosts: ['m1', 'w1'], flags })
+  users = new TestUsers(cluster, cluster.host('m1'))
+  const { network } = cluster
+  await network.runOutside(`ip link add hosted type veth peer name hosted netns ${process.pid}`.split(' '))
+  await network.runOutside(`ip link set hosted master ${network.bridgeName} up`.split(' '))
+  execFileSync('sh', ['-ec', `ip address add ${ADDRESS}/24 dev hosted; ip link set hosted up`])
+  await cluster.formSwarm(['m1'])
+})
+after(async () => {
+  users[Symbol.dispose]()
+  await cluster[Symbol.asyncDispose]()
+  await place.leave()
+})
+
+const start = async (personality: Personality): Promise<HostedRegistry> =>
+  HostedRegistry.start(personality, (await startRegistry(place)).host, ADDRESS)
+
+/** Pushes a new version, and returns its name with the digest. */
+const push = async (image: string): Promise<string> => `${image}@${await pushBusybox(place, ci, image, loginOf('ci'))}`
+
+/** Writes a project with the service `web`, and returns the commands for it. */
+function createProject(stack: string, image: string) {
+  const deploy = { update_config: { monitor: '100ms' }, placement: { constraints: ['node.hostname == w1'] } }
+  const web = { image, stop_signal: 'SIGKILL', network_mode: 'none', deploy }
+  mkdirSync(join(users.directory, stack), { recursive: true })
+  users.write(`${stack}/compose.yaml`, JSON.stringify({ services: { web } }))
+  const inProject = (script: string): string => `exec 2>&1; cd ${stack}; ${script}`
+  return {
+    run: (script: string) => users.run('local', inProject(script)),
+    async fail(script: string): Promise<string> {
+      const { status, stdout } = await users.try('local', inProject(script))
+      assert.notEqual(status, 0, `${script}: ${stdout}`)
+      return stdout
+    },
+    readImage: () =>
+      cluster
+        .host('m1')
+        .docker('service', 'inspect', '-f', '{{.Spec.TaskTemplate.ContainerSpec.Image}}', `${stack}_web`),
+  }
+}
+
+const logIn = ({ host }: HostedRegistry): string => `echo secret | essaim login -u developer --password-stdin ${host}`
+
+for (const [index, personality] of PERSONALITIES.entries())
+  test(`${personality.name}: updates survive a 429, and fail with an expired login`, async () => {
+    using registry = await start(personality)
+    const image = `${registry.host}/team/app:latest`
+    const stack = `shop${index}`
+    const { run, fail, readImage } = createProject(stack, image)
+    await push(image)
+    registry.limitRateOnce(/^GET .*manifests/)
+    await run(`${logIn(registry)}; essaim stack deploy --with-registry-auth ${stack}`)
+
+    const second = await push(image)
+    registry.limitRateOnce(/^GET .*manifests/)
+    await run('essaim compose up -d --pull always')
+    assert.equal(await readImage(), second)
+    assert.deepEqual(registry.mishaps, [])
+    // The other half runs without a copy on the manager.
+    if (index % 2 === 1) await run(`essaim pull ${image}`)
+
+    await push(image)
+    registry.expiredUsers.add('developer')
+    const update = `service update --detach --image ${image} ${stack}_web`
+    const commands = [`essaim stack deploy ${stack}`, 'essaim compose up -d --pull always', `essaim ${update}`]
+    for (const command of [...commands, `docker ${update}`])
+      assert.match(await fail(command), personality.expiredLogin.words, command)
+    assert.equal(await readImage(), second)
+  })
+
+test('Docker Hub: a mistyped name asks for no login, and a used-up quota does not blame the name', async () => {
+  using registry = await start(DOCKER_HUB)
+  const image = `${registry.host}/public/app:latest`
+  const { fail } = createProject('blog', image)
+  const pull = await fail(`docker pull ${registry.host}/pubilc/app </dev/null`)
+  assert.match(pull, /pull access denied for \S+, repository does not exist/)
+  assert.doesNotMatch(pull, /Username|prior to pull/)
+
+  await push(image)
+  registry.hasPullsLeft = false
+  const deployment = await fail('essaim stack deploy blog')
+  assert.match(deployment, /toomanyrequests: You have reached .*try again later, or log in/)
+  assert.doesNotMatch(deployment, /check its name/)
+})
+
+test('GitLab: a backup saves a deleted version that only a worker has', async () => {
+  using registry = await start(GITLAB)
+  const image = `${registry.host}/team/app:latest`
+  const { run } = createProject('forum', image)
+  const deleted = await push(image)
+  await run(`${logIn(registry)}; essaim stack deploy --with-registry-auth forum`)
+  await push(image)
+  await registry.passDay()
+  await assert.rejects(cluster.host('m1').docker('image', 'inspect', deleted))
+  await run('essaim backup enable --to "$PWD/backups" --tests off; essaim backup now')
+  await cluster.host('m1').docker('image', 'inspect', deleted)
+  assert.match(await run('essaim backup ls images'), new RegExp(registry.host))
+})
