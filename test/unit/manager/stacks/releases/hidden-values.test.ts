@@ -104,7 +104,9 @@ test('the log of a crash hides a stored password, which no client knows', async 
   // The simulated program logs "exits with 3".
   await team.setVariables('admin', { PW: 'exits' })
   const web = { ...COMMAND, environment: { EXITS: 3 }, restart: 'always', scale: 1 }
-  const begun = await team.scene.begin(toDeployment(team, project(web, '')))
+  // A service may crash while the database of its stack starts.
+  const services = { web, db: { image: 'postgres:17', scale: 1 } }
+  const begun = await team.scene.begin(toDeployment(team, { services }))
   const readLines = async () => {
     await team.scene.run(3_000)
     return (await team.scene.get(begun, true)).Steps.flatMap(({ Crash }) => Crash?.Lines ?? [])
