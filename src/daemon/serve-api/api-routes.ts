@@ -127,7 +127,7 @@ export function createRoutes(parts: RouteParts): readonly ApiRoute[] {
     ...withClusterFields(withForwarding(containers, engine, parts.remote), control),
     ...imageRoutes({
       images,
-      imagesOfServices: () => imagesOfServices(swarm, control),
+      imagesOfServices: () => imagesOfServices(swarm, control, images),
       withCommitSource: (container, pause, action) =>
         timedCommit(parts, () => withCommitSource(engine, container, pause, action)),
     }),

@@ -4,7 +4,8 @@
  */
 import { type ServiceSpec } from '../../../proto/gen/objects.ts'
 import type { ControlClient } from '../../api/control-client.ts'
-import { ignoreFailedRequest } from '../../shared/base/errors.ts'
+import type { ImageService } from '../../runtime/image/contract.ts'
+import { hasCode, ignoreFailedRequest } from '../../shared/base/errors.ts'
 import { untilAborted } from '../../shared/base/lifecycle.ts'
 import type { SwarmNode } from '../node/swarm.ts'
 import { imagesOfMount } from '../../shared/service-spec/mounts.ts'
@@ -13,12 +14,13 @@ import { imagesOfMount } from '../../shared/service-spec/mounts.ts'
 const TIMEOUT_MS = 5_000
 
 /**
- * Returns the images that services need for new tasks and for a rollback. Returns none on a worker, or if the managers
- * do not respond in time: a prune must work when a full disk has stopped them.
+ * Returns the images that services need for new tasks and for a rollback. Returns none on a worker. A prune must also work
+ * when a full disk has stopped the managers. Any image that no registry can replace then counts as needed.
  */
 export async function imagesOfServices(
   swarm: Pick<SwarmNode, 'manager'>,
   control: Pick<ControlClient, 'listServices'>,
+  images: Pick<ImageService, 'digests'>,
 ): Promise<readonly string[]> {
   const signal = AbortSignal.timeout(TIMEOUT_MS)
   try {
@@ -27,7 +29,8 @@ export async function imagesOfServices(
     return services.flatMap(({ spec, previousSpec }) => [...imagesOf(spec), ...imagesOf(previousSpec)])
   } catch (error) {
     ignoreFailedRequest(error)
-    return []
+    if (hasCode(error, 'not-a-manager')) return []
+    return images.digests().flatMap(({ digest, isPulled }) => (isPulled ? [] : digest))
   }
 }
 

@@ -16,6 +16,7 @@ import { silentLogger } from '../../../src/shared/base/logger.ts'
 import { httpPeer, serveBlobs, type BlobSource } from '../../../src/runtime/registry/index.ts'
 import { PeerSource } from '../../../src/runtime/registry/peer-source.ts'
 import type { ContentBlob } from '../../../src/runtime/image/contract.ts'
+import { imagesOfServices } from '../../../src/daemon/serve-api/service-images.ts'
 import { eventually } from '../../kit/cluster.ts'
 import { ManualClock } from '../../kit/manual-clock.ts'
 import {
@@ -110,6 +111,19 @@ describe('images from another node', () => {
     await fetch()
     await taker.images.tag(imageId, 'mine:1')
     assert.equal(await taker.images.removeOldestOfTasks(Infinity), undefined, 'a user has tagged it')
+  })
+
+  test('a prune on a manager that cannot list the services keeps an image that no registry has', async () => {
+    const { images } = await openStore(place, 'pruner')
+    await images.ensure(`demo/web:1@${target}`, { policy: 'missing', peers: () => [peer(`good:${target}`)] })
+    const countAfterPrune = async (code: string) => {
+      const swarm = { manager: { resumed: () => Promise.resolve() } } as never
+      const control = { listServices: () => Promise.reject(unavailable(code, 'no services')) }
+      await images.prune(new Map([['dangling', ['false']]]), await imagesOfServices(swarm, control, images))
+      return images.list({ all: true, filters: new Map() }).length
+    }
+    assert.equal(await countAfterPrune('no-leader'), 1)
+    assert.equal(await countAfterPrune('not-a-manager'), 0)
   })
 
   test('the image of an old release first loses its unpacked layers, which return when a container needs them', async () => {
