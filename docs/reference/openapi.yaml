@@ -80,6 +80,34 @@ paths:
           description: Success, without a body.
         default:
           $ref: "#/components/responses/Error"
+  /alerts/{name}/plan:
+    post:
+      operationId: postAlertsByNamePlan
+      tags:
+        - alerts
+      description: Checks a new or changed target, and returns it as it would be stored. Changes nothing.
+      x-role: admin
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema:
+            type: string
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: "#/components/schemas/AlertCreateRequest"
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: "#/components/schemas/AlertPlan"
+        default:
+          $ref: "#/components/responses/Error"
   /alerts/{name}/test:
     post:
       operationId: postAlertsByNameTest
@@ -100,6 +128,34 @@ paths:
             application/json:
               schema:
                 $ref: "#/components/schemas/AlertTestReply"
+        default:
+          $ref: "#/components/responses/Error"
+  /alerts/{name}/update:
+    post:
+      operationId: postAlertsByNameUpdate
+      tags:
+        - alerts
+      description: Replaces the settings of a target. Only a `URL` that is absent keeps its value.
+      x-role: admin
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema:
+            type: string
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: "#/components/schemas/AlertCreateRequest"
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: "#/components/schemas/AlertTarget"
         default:
           $ref: "#/components/responses/Error"
   /api:
@@ -306,6 +362,28 @@ paths:
                     type: string
                 required:
                   - RecoveryKey
+        default:
+          $ref: "#/components/responses/Error"
+  /backups/plan:
+    post:
+      operationId: postBackupsPlan
+      tags:
+        - backups
+      description: Checks settings and a changed target, and returns them as they would be stored. Changes nothing.
+      x-role: admin
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: "#/components/schemas/BackupEnableRequest"
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: "#/components/schemas/BackupPlan"
         default:
           $ref: "#/components/responses/Error"
   /backups/remove:
@@ -856,6 +934,28 @@ paths:
             application/json:
               schema:
                 $ref: "#/components/schemas/AccessLogReply"
+        default:
+          $ref: "#/components/responses/Error"
+  /http/plan:
+    post:
+      operationId: postHttpPlan
+      tags:
+        - http
+      description: Checks settings, and returns them as `POST /http/enable` would store them. Changes nothing.
+      x-role: admin
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: "#/components/schemas/HttpEnableRequest"
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: "#/components/schemas/HttpSettingsJson"
         default:
           $ref: "#/components/responses/Error"
   /http/trace:
@@ -1502,6 +1602,24 @@ paths:
                   - Path
         default:
           $ref: "#/components/responses/Error"
+  /stack-settings:
+    get:
+      operationId: getStackSettings
+      tags:
+        - stack-settings
+      description: Lists the repository and the containment of each stack, also before its first release. Previews are left out.
+      x-role: admin
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                type: array
+                items:
+                  $ref: "#/components/schemas/StackSettingsJson"
+        default:
+          $ref: "#/components/responses/Error"
   /stacks:
     get:
       operationId: getStacks
@@ -1791,6 +1909,34 @@ paths:
       responses:
         "204":
           description: Success, without a body.
+        default:
+          $ref: "#/components/responses/Error"
+  /stacks/{name}/git/plan:
+    post:
+      operationId: postStacksByNameGitPlan
+      tags:
+        - stacks
+      description: Checks a change, and returns the settings as they would be stored. Changes nothing.
+      x-role: admin
+      parameters:
+        - name: name
+          in: path
+          required: true
+          schema:
+            type: string
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: "#/components/schemas/StackGitUpdate"
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: "#/components/schemas/GitPlan"
         default:
           $ref: "#/components/responses/Error"
   /stacks/{name}/pending/variables:
@@ -2982,7 +3128,7 @@ paths:
       operationId: postUsersByIdPlan
       tags:
         - users
-      description: Lists what exceeds these grants of the stack `stack:NAME`, and has not stopped. Changes nothing.
+      description: Checks a spec. For a stack, `stack:NAME`, lists what exceeds its grants and has not stopped. Changes nothing.
       x-role: admin
       parameters:
         - name: id
@@ -3378,6 +3524,43 @@ components:
         CA:
           description: The PEM of an authority that is trusted for this target, in addition to the public ones.
           type: string
+    AlertPlan:
+      type: object
+      properties:
+        Name:
+          type: string
+        Format:
+          type: string
+          enum:
+            - json
+            - slack
+            - discord
+            - ntfy
+            - email
+            - heartbeat
+        URL:
+          type: string
+          description: "Only scheme, host and port: the rest of a webhook's URL is its password."
+        To:
+          type: array
+          items:
+            type: string
+        From:
+          type: string
+        CA:
+          type: string
+        Error:
+          type: string
+          description: Why the last message did not arrive, or ''.
+        ChangesURL:
+          type: boolean
+      required:
+        - Name
+        - Format
+        - URL
+        - To
+        - Error
+        - ChangesURL
     AlertTarget:
       type: object
       properties:
@@ -3399,6 +3582,10 @@ components:
           type: array
           items:
             type: string
+        From:
+          type: string
+        CA:
+          type: string
         Error:
           type: string
           description: Why the last message did not arrive, or ''.
@@ -3592,6 +3779,84 @@ components:
         - Name
         - Node
         - Error
+    BackupPlan:
+      type: object
+      properties:
+        URL:
+          type: string
+        Region:
+          type: string
+        CA:
+          type: string
+        HostKey:
+          type: string
+          description: One key in each line.
+        Schedule:
+          type: string
+          description: "'' for the default, with which replicated volumes get more frequent backups."
+        Keep:
+          type: string
+        Tests:
+          type: string
+          enum:
+            - weekly
+            - "off"
+        Credentials:
+          type: array
+          items:
+            type: string
+          description: Which of `User`, `Password` and `SSHKey` have a value.
+        ChangedCredentials:
+          type: array
+          items:
+            type: string
+      required:
+        - URL
+        - Region
+        - CA
+        - HostKey
+        - Schedule
+        - Keep
+        - Tests
+        - Credentials
+        - ChangedCredentials
+    BackupSettingsJson:
+      type: object
+      properties:
+        URL:
+          type: string
+        Region:
+          type: string
+        CA:
+          type: string
+        HostKey:
+          type: string
+          description: One key in each line.
+        Schedule:
+          type: string
+          description: "'' for the default, with which replicated volumes get more frequent backups."
+        Keep:
+          type: string
+        Tests:
+          type: string
+          enum:
+            - weekly
+            - "off"
+        Credentials:
+          type: array
+          items:
+            type: string
+          description: Which of `User`, `Password` and `SSHKey` have a value.
+      required:
+        - URL
+        - Region
+        - CA
+        - HostKey
+        - Schedule
+        - Keep
+        - Tests
+        - Credentials
+      description: What an admin has set, without credentials.
     BackupStatus:
       type: object
       properties:
@@ -3619,6 +3884,9 @@ components:
           type: array
           items:
             type: string
+        Settings:
+          description: Only for admins.
+          $ref: "#/components/schemas/BackupSettingsJson"
       required:
         - Enabled
         - ReadOnly
@@ -4173,6 +4441,98 @@ components:
         - Stack
         - State
         - Warnings
+    GitPlan:
+      type: object
+      properties:
+        URL:
+          type: string
+          description: Without the branch.
+        Branch:
+          type: string
+          description: Empty until the server has named its default branch. A tag is `refs/tags/NAME`.
+        Files:
+          type: array
+          items:
+            type: string
+        AdminRights:
+          type: boolean
+        HasToken:
+          type: boolean
+        Registries:
+          type: array
+          items:
+            type: string
+          description: The domains for which it has a login.
+        Previews:
+          $ref: "#/components/schemas/PreviewOptions"
+        HostKey:
+          type: string
+          description: The pinned key itself.
+        CA:
+          type: string
+        WebURL:
+          type: string
+        ChangesToken:
+          type: boolean
+        ChangedRegistries:
+          type: array
+          items:
+            type: string
+          description: The domains whose login would change.
+      required:
+        - URL
+        - Branch
+        - Files
+        - AdminRights
+        - HasToken
+        - Registries
+        - HostKey
+        - CA
+        - WebURL
+        - ChangesToken
+        - ChangedRegistries
+    GitSettings:
+      type: object
+      properties:
+        URL:
+          type: string
+          description: Without the branch.
+        Branch:
+          type: string
+          description: Empty until the server has named its default branch. A tag is `refs/tags/NAME`.
+        Files:
+          type: array
+          items:
+            type: string
+        AdminRights:
+          type: boolean
+        HasToken:
+          type: boolean
+        Registries:
+          type: array
+          items:
+            type: string
+          description: The domains for which it has a login.
+        Previews:
+          $ref: "#/components/schemas/PreviewOptions"
+        HostKey:
+          type: string
+          description: The pinned key itself.
+        CA:
+          type: string
+        WebURL:
+          type: string
+      required:
+        - URL
+        - Branch
+        - Files
+        - AdminRights
+        - HasToken
+        - Registries
+        - HostKey
+        - CA
+        - WebURL
+      description: What has been set for a repository, without credentials.
     History:
       type: object
       properties:
@@ -4448,6 +4808,72 @@ components:
         - P50Ms
         - P99Ms
       description: A route with the traffic of all nodes.
+    HttpSettingsJson:
+      type: object
+      properties:
+        HttpPort:
+          description: On every node; 80 at first.
+          type: integer
+          format: int64
+        HttpsPort:
+          description: On every node; 443 at first.
+          type: integer
+          format: int64
+        TrustedProxies:
+          description: Subnets of proxies whose X-Forwarded-* headers are kept, or `cloudflare`.
+          type: array
+          items:
+            type: string
+        ProxyProtocolFrom:
+          description: Addresses of load balancers, which must begin each connection with a header of the PROXY protocol.
+          type: array
+          items:
+            type: string
+        RedirectToHttps:
+          description: Redirects plain requests for hosts that have a certificate; true at first.
+          type: boolean
+        Email:
+          description: The contact address for the certificate authority.
+          type: string
+        AcmeDirectory:
+          description: The URL of the authority's directory; empty for Let's Encrypt.
+          type: string
+        AcmeCA:
+          description: Further roots for the authority and the DNS webhook, as PEM.
+          type: string
+        EabKeyID:
+          description: The key id of the external account binding.
+          type: string
+        EabSecret:
+          description: The name of the secret with that key.
+          type: string
+        Challenge:
+          description: "`http` or `dns`."
+          type: string
+        DnsProvider:
+          description: A plugin of acme.sh such as `dns_cf`, `rfc2136://host`, the URL of a webhook, or the path of a command.
+          type: string
+        DnsSecret:
+          description: The name of the secret with the provider's credentials.
+          type: string
+        DnsResolver:
+          description: The DNS server that is asked whether a record is visible.
+          type: string
+      required:
+        - HttpPort
+        - HttpsPort
+        - TrustedProxies
+        - ProxyProtocolFrom
+        - RedirectToHttps
+        - Email
+        - AcmeDirectory
+        - AcmeCA
+        - EabKeyID
+        - EabSecret
+        - Challenge
+        - DnsProvider
+        - DnsSecret
+        - DnsResolver
     HttpStatus:
       type: object
       properties:
@@ -7328,6 +7754,18 @@ components:
         - Service
       additionalProperties: false
       description: A field that is missing or empty keeps the value of the service.
+    StackSettingsJson:
+      type: object
+      properties:
+        Name:
+          type: string
+        Contained:
+          description: Absent if neither a release nor an admin has decided that.
+          type: boolean
+        Git:
+          $ref: "#/components/schemas/GitSettings"
+      required:
+        - Name
     StackSpecs:
       type: object
       properties:

@@ -7185,6 +7185,24 @@ export const ControlService = {
     responseSerialize: (value: ReleaseReply) => Buffer.from(ReleaseReply.encode(value).finish()),
     responseDeserialize: (value: Buffer) => ReleaseReply.decode(value),
   },
+  planStackGit: {
+    path: "/essaim.v1.Control/PlanStackGit",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: GitRequest) => Buffer.from(GitRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => GitRequest.decode(value),
+    responseSerialize: (value: ReleaseReply) => Buffer.from(ReleaseReply.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => ReleaseReply.decode(value),
+  },
+  listStackSettings: {
+    path: "/essaim.v1.Control/ListStackSettings",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: Empty) => Buffer.from(Empty.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => Empty.decode(value),
+    responseSerialize: (value: ReleaseReply) => Buffer.from(ReleaseReply.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => ReleaseReply.decode(value),
+  },
   removeStackGit: {
     path: "/essaim.v1.Control/RemoveStackGit",
     requestStream: false,
@@ -7644,6 +7662,15 @@ export const ControlService = {
     responseSerialize: (value: HttpState) => Buffer.from(HttpState.encode(value).finish()),
     responseDeserialize: (value: Buffer) => HttpState.decode(value),
   },
+  planHttp: {
+    path: "/essaim.v1.Control/PlanHttp",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: UpdateHttpRequest) => Buffer.from(UpdateHttpRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => UpdateHttpRequest.decode(value),
+    responseSerialize: (value: HttpState) => Buffer.from(HttpState.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => HttpState.decode(value),
+  },
   importHttp: {
     path: "/essaim.v1.Control/ImportHttp",
     requestStream: false,
@@ -7806,6 +7833,15 @@ export const ControlService = {
   },
   addAlertTarget: {
     path: "/essaim.v1.Control/AddAlertTarget",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: AlertTarget) => Buffer.from(AlertTarget.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => AlertTarget.decode(value),
+    responseSerialize: (value: AlertTarget) => Buffer.from(AlertTarget.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => AlertTarget.decode(value),
+  },
+  updateAlertTarget: {
+    path: "/essaim.v1.Control/UpdateAlertTarget",
     requestStream: false,
     responseStream: false,
     requestSerialize: (value: AlertTarget) => Buffer.from(AlertTarget.encode(value).finish()),
@@ -8049,6 +8085,8 @@ export interface ControlServer extends UntypedServiceImplementation {
   setStackContainment: handleUnaryCall<ContainmentRequest, ReleaseReply>;
   getStackGit: handleUnaryCall<GitRequest, ReleaseReply>;
   updateStackGit: handleUnaryCall<GitRequest, ReleaseReply>;
+  planStackGit: handleUnaryCall<GitRequest, ReleaseReply>;
+  listStackSettings: handleUnaryCall<Empty, ReleaseReply>;
   removeStackGit: handleUnaryCall<GitRequest, Empty>;
   /** Only for essaimd, because it has the credentials. Sends every source first. */
   watchGitSources: handleServerStreamingCall<Empty, GitSourceChange>;
@@ -8108,6 +8146,7 @@ export interface ControlServer extends UntypedServiceImplementation {
   forceTakeover: handleUnaryCall<ForceTakeoverRequest, VolumeDetails>;
   getHttp: handleUnaryCall<Empty, HttpState>;
   updateHttp: handleUnaryCall<UpdateHttpRequest, HttpState>;
+  planHttp: handleUnaryCall<UpdateHttpRequest, HttpState>;
   importHttp: handleUnaryCall<ImportHttpRequest, HttpImports>;
   listHttpImports: handleUnaryCall<Empty, HttpImports>;
   removeHttpImports: handleUnaryCall<RemoveHttpImportsRequest, Empty>;
@@ -8133,6 +8172,7 @@ export interface ControlServer extends UntypedServiceImplementation {
   /** Has secrets. Only for essaimd, which hides them in a support bundle. It works without a leader. */
   peekSecretValues: handleUnaryCall<Empty, SecretValues>;
   addAlertTarget: handleUnaryCall<AlertTarget, AlertTarget>;
+  updateAlertTarget: handleUnaryCall<AlertTarget, AlertTarget>;
   removeAlertTarget: handleUnaryCall<RemoveRequest, Empty>;
   getAccess: handleUnaryCall<AccessRequest, AccessState>;
   updateApi: handleUnaryCall<UpdateApiRequest, Empty>;
@@ -8763,6 +8803,36 @@ export interface ControlClient extends Client {
   ): ClientUnaryCall;
   updateStackGit(
     request: GitRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: ReleaseReply) => void,
+  ): ClientUnaryCall;
+  planStackGit(
+    request: GitRequest,
+    callback: (error: ServiceError | null, response: ReleaseReply) => void,
+  ): ClientUnaryCall;
+  planStackGit(
+    request: GitRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: ReleaseReply) => void,
+  ): ClientUnaryCall;
+  planStackGit(
+    request: GitRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: ReleaseReply) => void,
+  ): ClientUnaryCall;
+  listStackSettings(
+    request: Empty,
+    callback: (error: ServiceError | null, response: ReleaseReply) => void,
+  ): ClientUnaryCall;
+  listStackSettings(
+    request: Empty,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: ReleaseReply) => void,
+  ): ClientUnaryCall;
+  listStackSettings(
+    request: Empty,
     metadata: Metadata,
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: ReleaseReply) => void,
@@ -9435,6 +9505,21 @@ export interface ControlClient extends Client {
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: HttpState) => void,
   ): ClientUnaryCall;
+  planHttp(
+    request: UpdateHttpRequest,
+    callback: (error: ServiceError | null, response: HttpState) => void,
+  ): ClientUnaryCall;
+  planHttp(
+    request: UpdateHttpRequest,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: HttpState) => void,
+  ): ClientUnaryCall;
+  planHttp(
+    request: UpdateHttpRequest,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: HttpState) => void,
+  ): ClientUnaryCall;
   importHttp(
     request: ImportHttpRequest,
     callback: (error: ServiceError | null, response: HttpImports) => void,
@@ -9704,6 +9789,21 @@ export interface ControlClient extends Client {
     callback: (error: ServiceError | null, response: AlertTarget) => void,
   ): ClientUnaryCall;
   addAlertTarget(
+    request: AlertTarget,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: AlertTarget) => void,
+  ): ClientUnaryCall;
+  updateAlertTarget(
+    request: AlertTarget,
+    callback: (error: ServiceError | null, response: AlertTarget) => void,
+  ): ClientUnaryCall;
+  updateAlertTarget(
+    request: AlertTarget,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: AlertTarget) => void,
+  ): ClientUnaryCall;
+  updateAlertTarget(
     request: AlertTarget,
     metadata: Metadata,
     options: Partial<CallOptions>,

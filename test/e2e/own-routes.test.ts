@@ -225,6 +225,12 @@ testRoutes('monitoring', async () => {
   await client.call('GET /metrics/current', { query: { tasks: true } })
   await client.call('GET /metrics/series', { query: { by: 'node' } })
   await (await client.download('GET /metrics')).toArray()
+  await client.call('POST /alerts/{name}/plan', { params: { name: 'hook' }, body: {} })
+  await client.call('POST /alerts/{name}/update', { params: { name: 'hook' }, body: { Format: 'slack' } })
+  await client.call('POST /backups/plan', { body: {} })
+  await client.call('POST /http/plan', { body: {} })
+  await client.call('POST /stacks/{name}/git/plan', { params: { name: 'new' }, body: { URL: 'https://git.test/a' } })
+  await client.call('GET /stack-settings')
   await run('essaim alert rm hook')
 })
 

@@ -1,7 +1,7 @@
 /** Converts the manager's overview of backups to JSON. It leaves out credentials and the recovery key. */
 import type { BackupItem, BackupOverview } from '../../../proto/gen/backup.ts'
-import type { Backup } from '../../../proto/gen/objects.ts'
-import type { BackupActivity, BackupStatus, BackupSubject } from '../../shared/api-types/backups.ts'
+import type { Backup, BackupSettings, BackupTarget } from '../../../proto/gen/objects.ts'
+import type { BackupActivity, BackupSettingsJson, BackupStatus, BackupSubject } from '../../shared/api-types/backups.ts'
 import { invalidArgument, notFound } from '../../shared/base/errors.ts'
 
 const toTime = (ms: number): string | null => (ms === 0 ? null : new Date(ms).toISOString())
@@ -96,4 +96,27 @@ export function findSubject(
   if (others.length === 0) return found
   const choices = [found, ...others].map(({ VolumeID, Node, State }) => `${VolumeID} (on ${Node}, ${State})`)
   throw invalidArgument('volume-ambiguous', `the name ${reference} is ambiguous; use one of ${choices.join(', ')}`)
+}
+
+const CREDENTIALS = { User: 'user', Password: 'password', SSHKey: 'sshKey' } as const
+
+/** Lists the credentials in which two targets differ. Against no target, those are the ones with a value. */
+export function listChangedCredentials(before: BackupTarget | undefined, after: BackupTarget | undefined): string[] {
+  const changed = Object.entries(CREDENTIALS).filter(([, field]) => (before?.[field] ?? '') !== (after?.[field] ?? ''))
+  return changed.map(([name]) => name)
+}
+
+export function toBackupSettingsJson(settings: BackupSettings | undefined): BackupSettingsJson {
+  const { url = '', region = '', caPem = '', hostKeys = '' } = settings?.target ?? {}
+  return {
+    URL: url,
+    Region: region,
+    CA: caPem,
+    // A line of known_hosts begins with the host.
+    HostKey: hostKeys.trim().replaceAll(/^\S+ /gm, ''),
+    Schedule: settings?.scheduleSet === true ? settings.schedule : '',
+    Keep: settings?.keep ?? '',
+    Tests: settings?.testsOff === true ? 'off' : 'weekly',
+    Credentials: listChangedCredentials(undefined, settings?.target),
+  }
 }

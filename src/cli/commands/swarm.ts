@@ -253,10 +253,37 @@ const upgrade: CommandSpec = {
   run: async (cli, _args, options) => (await import('../machines/maintenance.ts')).upgrade(cli, options),
 }
 
+const FILE_OPTIONS: readonly OptionSpec[] = [
+  { flags: '-f, --file <file>', help: 'Cluster file, or "-" for STDIN' },
+  { flags: '--prune', help: "Remove the users, grants, labels and other entries that the file's sections lack" },
+]
+
+const loadFileCommands = () => import('../cluster-file/commands.ts')
+
+const exportFile: CommandSpec = {
+  name: 'export',
+  help: "Print the cluster's settings as a file without secrets (Essaim only)",
+  run: async (cli) => (await loadFileCommands()).exportCluster(cli),
+}
+
+const diff: CommandSpec = {
+  name: 'diff',
+  help: 'Show what "swarm apply" would change (Essaim only)',
+  options: [...FILE_OPTIONS, { flags: '--exit-code', help: 'Exit with status 2 if something would change' }],
+  run: async (cli, _args, options) => (await loadFileCommands()).diffCluster(cli, options),
+}
+
+const apply: CommandSpec = {
+  name: 'apply',
+  help: 'Give the cluster the settings of a file (Essaim only)',
+  options: [...FILE_OPTIONS, { flags: '-y, --yes', help: 'Do not ask, even if tasks stop or users lose access' }],
+  run: async (cli, _args, options) => (await loadFileCommands()).applyCluster(cli, options),
+}
+
 const swarm: GroupSpec = {
   name: 'swarm',
   help: 'Manage Swarm',
-  commands: [ca, init, join, joinToken, leave, restore, snapshot, unlock, unlockKey, update, upgrade],
+  commands: [apply, ca, diff, exportFile, init, join, joinToken, leave, restore, snapshot, unlock, unlockKey, update, upgrade],
 }
 
 export default [swarm]

@@ -29,7 +29,10 @@ export function formatQuestions(questions: readonly ReleaseQuestion[]): string {
 const SIGNS = { create: '+', update: '~', remove: '-', run: '>' }
 const COLOURS = { create: 'green', update: 'yellow', remove: 'red', run: 'cyan' } as const
 
-export function formatChanges(changes: readonly ReleaseChange[], paint = NO_PAINT): string {
+/** A change of a stack, or of the cluster's settings. */
+export type ShownChange = Omit<ReleaseChange, 'Kind'> & { readonly Kind: string }
+
+export function formatChanges(changes: readonly ShownChange[], paint = NO_PAINT): string {
   const blocks = changes.map(({ Action, Kind, Name, Effect, Fields = [] }) => {
     const subject = `${Kind} ${Name}${Effect === undefined ? '' : ` (${Effect})`}`
     return `${paint(COLOURS[Action], SIGNS[Action])} ${toLines([subject, ...Fields.map(formatField)])}`

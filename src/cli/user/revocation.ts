@@ -20,7 +20,7 @@ export function listExcess(cli: Cli, grants: NewGrants): Promise<readonly Excess
   return cli.client().call('POST /users/{id}/plan', grants)
 }
 
-function describe({ Kind, Service, Tasks, Reason, RemovesContainers }: Excess): readonly string[] {
+export function describeExcess({ Kind, Service, RemovesContainers }: Excess): string {
   const loss =
     RemovesContainers && Kind !== 'run' ? '. Files outside named volumes and host directories will be lost' : ''
   const effects = {
@@ -28,7 +28,11 @@ function describe({ Kind, Service, Tasks, Reason, RemovesContainers }: Excess): 
     task: `A task of ${Service} will be replaced${loss}`,
     run: `A one-off command in ${Service} will be ended`,
   }
-  return [`${effects[Kind]}:`, ...Tasks.map((name) => `  ${name}`), `  (${Reason})`]
+  return effects[Kind]
+}
+
+function describe(excess: Excess): readonly string[] {
+  return [`${describeExcess(excess)}:`, ...excess.Tasks.map((name) => `  ${name}`), `  (${excess.Reason})`]
 }
 
 /** Names what will be stopped, and asks unless the user has agreed. @throws failed-precondition `unconfirmed` */

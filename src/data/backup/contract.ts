@@ -1,6 +1,7 @@
 /** The backup interface that the API routes use. */
 import type { Readable } from 'node:stream'
 import type { StartRestoreRequest } from '../../../proto/gen/backup.ts'
+import type { BackupSettings, BackupTarget } from '../../../proto/gen/objects.ts'
 import type {
   BackupEnableReply,
   BackupEnableRequest,
@@ -10,7 +11,13 @@ import type {
 } from '../../shared/api-types/backups.ts'
 import type { BackupCommand } from '../../shared/peer/calls/backup.ts'
 
+export interface PlannedBackups {
+  readonly before: BackupTarget | undefined
+  readonly after: BackupSettings
+}
+
 export interface BackupCommands {
+  plan(request: BackupEnableRequest, signal: AbortSignal): Promise<PlannedBackups>
   enable(request: BackupEnableRequest, signal: AbortSignal): Promise<BackupEnableReply>
   /** Runs a command on the coordinator `nodeId`. Returns an error message for each repository, or '' for success. */
   run(nodeId: string, command: BackupCommand, signal: AbortSignal): Promise<Readonly<Record<string, string>>>

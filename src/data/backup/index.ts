@@ -24,7 +24,7 @@ import { recoverCluster, type RecoveryComponents } from './recovery.ts'
 import { testRestore } from './restore-test.ts'
 import { RestoreServer, restoreVolumes } from './restores.ts'
 import { restoreImage } from './saved-images.ts'
-import { enableBackups } from './settings.ts'
+import { enableBackups, planBackups } from './settings.ts'
 
 export type BackupComponents = CoordinatorComponents &
   BackupNodeComponents &
@@ -41,6 +41,7 @@ export function createBackups(components: BackupComponents) {
   const copier = new VolumeCopier(components)
   const mirrors = new Mirrors(components)
   const commands: BackupCommands = {
+    plan: (request, signal) => planBackups(components, request, signal),
     enable: (request, signal) => enableBackups(components, request, signal).finally(components.wake),
     run: (nodeId, command, signal) =>
       components.peers.call(nodeId, 'backup.command', command, { signal, timeoutMs: Infinity }),

@@ -1,13 +1,15 @@
 /** Implements `essaim backup enable`. */
 import { lookup } from 'node:dns/promises'
+import { isDeepStrictEqual } from 'node:util'
 import { UpdateBackupsRequest } from '../../../proto/gen/backup.ts'
-import { BackupTarget } from '../../../proto/gen/objects.ts'
+import { BackupSettings, BackupTarget } from '../../../proto/gen/objects.ts'
 import type { BackupEnableReply, BackupEnableRequest, BackupTargetRequest } from '../../shared/api-types/backups.ts'
 import type { ControlClient } from '../../shared/peer/control-client.ts'
 import { bestEffort } from '../../shared/base/best-effort.ts'
 import { failedPrecondition, ignoreFailedLookup, invalidArgument, messageOf } from '../../shared/base/errors.ts'
 import { systemRandom } from '../../shared/base/ids.ts'
 import { runProgram } from '../../shared/base/program.ts'
+import type { PlannedBackups } from './contract.ts'
 import { createRecoveryKey } from './keys.ts'
 import { STATE, TargetSession } from './session.ts'
 import { checkReachable, parseTargetAddress, scanHostKeys } from './target/index.ts'
@@ -36,11 +38,8 @@ export async function enableBackups(
   signal: AbortSignal,
 ): Promise<BackupEnableReply> {
   const { control, workspace } = components
-  const { Schedule: schedule, Keep: keep, TakeOver: takeOver = false, Tests: tests, ...given } = request
-  if (tests !== undefined && tests !== 'weekly' && tests !== 'off')
-    throw invalidArgument('bad-backup-setting', `invalid value "${tests}" for Tests; use weekly or off`)
-  const testsOff = tests === undefined ? undefined : tests === 'off'
-  const change = { ...UpdateBackupsRequest.create(), enabled: true, schedule, keep, takeOver, testsOff }
+  const { change, given } = splitRequest(request)
+  const { takeOver } = change
   const current = (await control.updateBackups({ ...change, dryRun: true }, signal)).settings?.target
   if (current !== undefined && Object.keys(given).length === 0) {
     if (takeOver) await removeLostLocks(components, current, signal)
@@ -51,12 +50,8 @@ export async function enableBackups(
   const keyOnly = UpdateBackupsRequest.fromPartial({ recoveryKey: createRecoveryKey(systemRandom) })
   const recoveryKey = (await control.updateBackups(keyOnly, signal)).settings?.recoveryKey ?? ''
   await using session = await TargetSession.open({ target, recoveryKey, workspace, signal })
-  const isNew = !(await session.exists(STATE))
+  const isNew = await isEmptyTarget(session, target)
   if (isNew) await session.prepare(STATE)
-  else
-    await listStates(session).catch((error: unknown) =>
-      Promise.reject(hasWrongKey(error) ? takenError(target) : (error as Error)),
-    )
   if (takeOver) await removeLostLocks(components, target, signal)
   await control.updateBackups({ ...change, target, forgetBackups: isNew }, signal)
   return {
@@ -64,6 +59,49 @@ export async function enableBackups(
     ...(current !== undefined && isNew && { FormerURL: current.url }),
     ...(given.HostKey === undefined && target.hostKeys !== (current?.hostKeys ?? '') && { HostKey: target.hostKeys }),
   }
+}
+
+/**
+ * Returns the settings that `enableBackups` would store. It opens the target only if that changes, and writes nothing.
+ * @throws the errors of `enableBackups`
+ */
+export async function planBackups(
+  components: SettingsComponents,
+  request: BackupEnableRequest,
+  signal: AbortSignal,
+): Promise<PlannedBackups> {
+  const { control, workspace } = components
+  const { change, given } = splitRequest(request)
+  // A restored cluster may not enable its backups yet, but can compare their settings.
+  const dryRun = { ...change, enabled: undefined, dryRun: true }
+  const { settings = BackupSettings.create() } = await control.updateBackups(dryRun, signal)
+  const { schedule = settings.schedule, keep = settings.keep, testsOff = settings.testsOff } = change
+  const scheduleSet = settings.scheduleSet || change.schedule !== undefined
+  const target = await toTarget(given, settings.target)
+  if (!isDeepStrictEqual(target, settings.target)) {
+    const recoveryKey = settings.recoveryKey || createRecoveryKey(systemRandom)
+    const located = await locate(components, target, signal)
+    await using session = await TargetSession.open({ target: located, recoveryKey, workspace, signal })
+    await isEmptyTarget(session, target)
+  }
+  return { before: settings.target, after: { ...settings, target, schedule, scheduleSet, keep, testsOff } }
+}
+
+function splitRequest(request: BackupEnableRequest): { change: UpdateBackupsRequest; given: BackupTargetRequest } {
+  const { Schedule: schedule, Keep: keep, TakeOver: takeOver = false, Tests: tests, ...given } = request
+  if (tests !== undefined && tests !== 'weekly' && tests !== 'off')
+    throw invalidArgument('bad-backup-setting', `invalid value "${tests}" for Tests; use weekly or off`)
+  const testsOff = tests === undefined ? undefined : tests === 'off'
+  return { change: { ...UpdateBackupsRequest.create(), enabled: true, schedule, keep, takeOver, testsOff }, given }
+}
+
+/** @throws failed-precondition `backup-target-taken` if it has the backups of another cluster */
+async function isEmptyTarget(session: TargetSession, target: BackupTarget): Promise<boolean> {
+  if (!(await session.exists(STATE))) return true
+  await listStates(session).catch((error: unknown) =>
+    Promise.reject(hasWrongKey(error) ? takenError(target) : (error as Error)),
+  )
+  return false
 }
 
 /**
@@ -118,14 +156,14 @@ export async function toTarget(given: BackupTargetRequest, current?: BackupTarge
   if (address.kind !== 'sftp') return target
   if (password === '' && sshKey === '')
     throw invalidArgument('bad-backup-target', 'SFTP needs a key or a password: --ssh-key or --password-file')
-  const key = given.HostKey && /\b(ssh|ecdsa)-\S+ [\w+/=]+/.exec(given.HostKey)?.[0]
-  if (given.HostKey !== undefined && !key)
+  const keys = given.HostKey?.match(/\b(ssh|ecdsa)-\S+ [\w+/=]+/g)
+  if (given.HostKey !== undefined && !keys)
     throw invalidArgument('bad-backup-target', 'invalid host key: expected a public key such as "ssh-ed25519 AAAA…"')
   const host = address.port === '22' ? address.host : `[${address.host}]:${address.port}`
   return {
     ...target,
-    hostKeys: key
-      ? `${host} ${key}`
+    hostKeys: keys
+      ? keys.map((key) => `${host} ${key}`).join('\n')
       : kept.hostKeys || (await checkReachable(address).then(() => scanHostKeys(address))),
   }
 }

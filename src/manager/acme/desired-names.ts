@@ -3,7 +3,7 @@ import { NodeRole, type AcmeSettings } from '../../../proto/gen/objects.ts'
 import { certificateRequests, sourcesOfServices, type RouteSource } from '../../shared/http-routes/index.ts'
 import { httpServices } from '../http-routes/http-services.ts'
 import type { ReadView } from '../store/contract.ts'
-import { isDomain, isPublic, isWildcard, wildcardOf } from './names.ts'
+import { isDomain, isPublic, isWildcard, wildcardOf } from '../../shared/syntax/domains.ts'
 import { OwnCertificates, type OwnCertificate } from './own.ts'
 import { acmeSettingsOf } from './settings.ts'
 

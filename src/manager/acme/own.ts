@@ -8,7 +8,7 @@ import type { SecretSpec } from '../../../proto/gen/objects.ts'
 import { parseCertificates, normalPem } from '../../shared/base/certificate-chain.ts'
 import { EssaimError, invalidArgument, messageOf } from '../../shared/base/errors.ts'
 import { defineSelection, type ReadView } from '../store/index.ts'
-import { isDomain, wildcardOf } from './names.ts'
+import { isDomain, wildcardOf } from '../../shared/syntax/domains.ts'
 
 const LABEL = 'essaim.certificate'
 /** Every node receives the chain. Real ones have less than 8 KiB. */

@@ -9,7 +9,7 @@ import type {
   AcmeFailure,
   AcmeSettings,
 } from '../../../proto/gen/objects.ts'
-import { withoutWildcard } from './names.ts'
+import { withoutWildcard } from '../../shared/syntax/domains.ts'
 import { directoryOf } from './settings.ts'
 import type { CertificateSource, DesiredOrder } from './desired-names.ts'
 

@@ -2,7 +2,7 @@
 import type { HttpCertificate, HttpChallenge } from '../../../proto/gen/dispatcher.ts'
 import { CertificateState, type AcmeCertificate_Issued } from '../../../proto/gen/objects.ts'
 import type { ReadView } from '../store/contract.ts'
-import { wildcardOf } from './names.ts'
+import { wildcardOf } from '../../shared/syntax/domains.ts'
 import { OwnCertificates } from './own.ts'
 import { retryAtMs } from './plan.ts'
 import { acmeSettingsOf, directoryOf } from './settings.ts'

@@ -53,7 +53,11 @@ type ReleaseHandlers =
 type RunHandlers = `${'create' | 'follow' | 'start' | 'leave' | 'stop' | 'delete'}Run`
 type StopHandlers = `${'stop' | 'start' | 'restart'}Stack` | 'getStackState'
 type TagHandlers = 'getStackVersions' | 'recordPull'
-type GitHandlers = `${'get' | 'update' | 'remove'}StackGit` | 'watchGitSources' | 'recordGitResult'
+type GitHandlers =
+  | `${'get' | 'update' | 'plan' | 'remove'}StackGit`
+  | 'listStackSettings'
+  | 'watchGitSources'
+  | 'recordGitResult'
 
 /** The handlers of `ControlService` that this directory implements. */
 export type ControlHandlers = Omit<

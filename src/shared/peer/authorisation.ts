@@ -101,6 +101,8 @@ const CONTROL_CALLS: Readonly<Record<string, Readonly<Record<string, MethodRule>
   git: {
     GetStackGit: forUsers(reading(CONTROL)),
     UpdateStackGit: forUsers(CONTROL),
+    PlanStackGit: reading(CONTROL),
+    ListStackSettings: reading(CONTROL),
     RemoveStackGit: forUsers(CONTROL),
     WatchGitSources: LOCAL,
     RecordGitResult: LOCAL,
@@ -171,6 +173,7 @@ const CONTROL_CALLS: Readonly<Record<string, Readonly<Record<string, MethodRule>
   http: {
     GetHttp: reading(CONTROL),
     UpdateHttp: CONTROL,
+    PlanHttp: reading(CONTROL),
     ImportHttp: CONTROL,
     ListHttpImports: reading(CONTROL),
     RemoveHttpImports: CONTROL,
@@ -194,6 +197,7 @@ const CONTROL_CALLS: Readonly<Record<string, Readonly<Record<string, MethodRule>
     PeekAlertSettings: LOCAL,
     PeekSecretValues: LOCAL,
     AddAlertTarget: CONTROL,
+    UpdateAlertTarget: CONTROL,
     RemoveAlertTarget: CONTROL,
   },
   users: {

@@ -3,7 +3,7 @@
  * come from the proxies: a manager asks every node, through the routes of `nodeHttpRoutes`.
  */
 import { isIP } from 'node:net'
-import { AcmeSettings, type CertificateState } from '../../../../proto/gen/objects.ts'
+import type { CertificateState } from '../../../../proto/gen/objects.ts'
 import { UpdateHttpRequest, type HttpImports_Item } from '../../../../proto/gen/control.ts'
 import { invalidArgument } from '../../../shared/base/errors.ts'
 import { hasRole, mayDeploy, refusal } from '../../../shared/access/index.ts'
@@ -26,6 +26,7 @@ import type { ControlClient } from '../../control-client.ts'
 import type { ApiRoute } from '../../route.ts'
 import { ownRoute, readParameters, type Caller, type RouteCall } from '../../own-route.ts'
 import { readJson, type RemoteEngine } from '../remote-containers.ts'
+import { toHttpSettingsJson, toHttpUpdate } from './settings.ts'
 
 export interface HttpRouteDeps {
   readonly control: ControlClient
@@ -41,7 +42,12 @@ const REPLY_LIMIT_BYTES = 32 * 1024 * 1024
 export function httpRoutes(deps: HttpRouteDeps): readonly ApiRoute[] {
   return [
     ownRoute('GET /http', (ctx) => status(ctx, deps)),
-    ownRoute('POST /http/enable', (ctx) => enable(ctx, deps)),
+    ownRoute('POST /http/enable', async ({ body, signal }) => {
+      await deps.control.updateHttp(toHttpUpdate(body), signal)
+    }),
+    ownRoute('POST /http/plan', async ({ body, signal }) =>
+      toHttpSettingsJson((await deps.control.planHttp(toHttpUpdate(body), signal)).settings),
+    ),
     ownRoute('POST /http/disable', (ctx) => disable(ctx, deps)),
     ownRoute('POST /http/import', (ctx) => addImports(ctx, deps)),
     ownRoute('GET /http/import', (ctx) => listImports(ctx, deps)),
@@ -74,30 +80,6 @@ export function nodeHttpRoutes(proxy: HttpProxy): readonly ApiRoute[] {
   ]
 }
 
-async function enable(ctx: RouteCall<'POST /http/enable'>, { control }: HttpRouteDeps): Promise<void> {
-  const { body } = ctx
-  const request: UpdateHttpRequest = {
-    enabled: true,
-    httpPort: body.HttpPort,
-    httpsPort: body.HttpsPort,
-    trustedProxies: body.TrustedProxies && { ranges: body.TrustedProxies },
-    proxyProtocolFrom: body.ProxyProtocolFrom && { ranges: body.ProxyProtocolFrom },
-    redirectsToHttps: body.RedirectToHttps,
-    acme: {
-      email: body.Email,
-      directoryUrl: body.AcmeDirectory,
-      caPem: body.AcmeCA,
-      eabKeyId: body.EabKeyID,
-      eabSecret: body.EabSecret,
-      challenge: body.Challenge,
-      dnsProvider: body.DnsProvider,
-      dnsSecret: body.DnsSecret,
-      dnsResolver: body.DnsResolver,
-    },
-  }
-  await control.updateHttp(request, ctx.signal)
-}
-
 async function disable(ctx: Caller, { control }: HttpRouteDeps): Promise<void> {
   await control.updateHttp(UpdateHttpRequest.create({ enabled: false }), ctx.signal)
 }
@@ -124,7 +106,6 @@ async function removeImports(ctx: RouteCall<'DELETE /http/import'>, { control }:
 
 async function status(ctx: Caller, deps: HttpRouteDeps): Promise<HttpStatus> {
   const { settings, warnings, certificates } = await deps.control.getHttp({}, ctx.signal)
-  const acme = settings?.acme ?? AcmeSettings.create()
   const { parseReport } = await import('./http-replies.ts')
   const responses = settings?.enabled === true ? await askNodes(ctx, deps, '/http', parseReport) : []
   const reports = responses.flatMap(({ reply }) => reply ?? [])
@@ -132,20 +113,7 @@ async function status(ctx: Caller, deps: HttpRouteDeps): Promise<HttpStatus> {
   const ofNodes = responses.length === 0 ? [] : await listWarnings(ctx, deps, responses)
   return {
     Enabled: settings?.enabled ?? false,
-    HttpPort: settings?.httpPort ?? 0,
-    HttpsPort: settings?.httpsPort ?? 0,
-    TrustedProxies: settings?.trustedProxies ?? [],
-    ProxyProtocolFrom: settings?.proxyProtocolFrom ?? [],
-    RedirectToHttps: settings?.redirectsToHttps ?? false,
-    Email: acme.email,
-    AcmeDirectory: acme.directoryUrl,
-    AcmeCA: acme.caPem,
-    EabKeyID: acme.eabKeyId,
-    EabSecret: acme.eabSecret,
-    Challenge: acme.challenge,
-    DnsProvider: acme.dnsProvider,
-    DnsSecret: acme.dnsSecret,
-    DnsResolver: acme.dnsResolver,
+    ...toHttpSettingsJson(settings),
     Certificates: certificates.map(toCertificate),
     Nodes: responses.map(({ nodeId, hostname, reply, error }) => ({
       ID: nodeId,

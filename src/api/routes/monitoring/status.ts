@@ -5,6 +5,7 @@ import { hasRole, mayDeploy, maySee } from '../../../shared/access/index.ts'
 import type {
   AlertCreateRequest,
   AlertFormat,
+  AlertPlan,
   AlertTestReply,
   ClusterStatus,
 } from '../../../shared/api-types/status.ts'
@@ -45,6 +46,8 @@ export function statusRoutes(deps: StatusRouteDeps): readonly ApiRoute[] {
     ownRoute('POST /system/support-bundle', ({ signal }) => deps.createBundle(signal)),
     ownRoute('GET /alerts', (ctx) => list(ctx, deps)),
     ownRoute('POST /alerts/create', (ctx) => create(ctx, deps)),
+    ownRoute('POST /alerts/{name}/update', (ctx) => update(ctx, deps)),
+    ownRoute('POST /alerts/{name}/plan', (ctx) => plan(ctx, deps)),
     ownRoute('POST /alerts/{name}/test', (ctx) => test(ctx, deps)),
     ownRoute('DELETE /alerts/{name}', (ctx) => remove(ctx, deps)),
   ]
@@ -112,9 +115,9 @@ function toForeignFault(problem: Problem): Problem | undefined {
   return { ...problem, subject, message, advice: 'Ask an admin to run "essaim status"' }
 }
 
-function toApiTarget({ name, format, url, recipients }: AlertTarget, error: string): ApiTarget {
+function toApiTarget({ name, format, url, recipients, sender, caPem }: AlertTarget, error: string): ApiTarget {
   const { protocol, host } = new URL(url)
-  return { Name: name, Format: format as AlertFormat, URL: `${protocol}//${host}`, To: recipients, Error: error }
+  return { Name: name, Format: format as AlertFormat, URL: `${protocol}//${host}`, To: recipients, From: sender, CA: caPem, Error: error }
 }
 
 async function list(ctx: Caller, deps: StatusRouteDeps): Promise<readonly ApiTarget[]> {
@@ -128,6 +131,25 @@ async function create(ctx: RouteCall<'POST /alerts/create'>, deps: StatusRouteDe
   const target = await deps.control.addAlertTarget(request, ctx.signal)
   deps.targetsChanged()
   return toApiTarget(target, '')
+}
+
+async function plan(ctx: RouteCall<'POST /alerts/{name}/plan'>, deps: StatusRouteDeps): Promise<AlertPlan> {
+  const { stored, next } = await parseChange(ctx, deps)
+  return { ...toApiTarget(next, ''), ChangesURL: next.url !== stored?.url }
+}
+
+async function update(ctx: RouteCall<'POST /alerts/{name}/update'>, deps: StatusRouteDeps): Promise<ApiTarget> {
+  const target = await deps.control.updateAlertTarget((await parseChange(ctx, deps)).next, ctx.signal)
+  deps.targetsChanged()
+  return toApiTarget(target, '')
+}
+
+async function parseChange(
+  { params: { name }, body, signal }: RouteCall<'POST /alerts/{name}/update' | 'POST /alerts/{name}/plan'>,
+  deps: StatusRouteDeps,
+): Promise<{ readonly stored: AlertTarget | undefined; readonly next: AlertTarget }> {
+  const stored = (await deps.control.getAlertSettings({}, signal)).targets.find((each) => each.name === name)
+  return { stored, next: await deps.parseTarget({ ...body, Name: name, URL: body.URL ?? stored?.url }) }
 }
 
 async function test(ctx: RouteCall<'POST /alerts/{name}/test'>, deps: StatusRouteDeps): Promise<AlertTestReply> {

@@ -13,6 +13,11 @@ export function stackGitRoutes({ control }: { readonly control: ControlClient })
       checkStackName(params.name)
       return readReply(control.updateStackGit({ stack: params.name, json: JSON.stringify(body) }, signal))
     }),
+    ownRoute('POST /stacks/{name}/git/plan', ({ params, body, signal }) => {
+      checkStackName(params.name)
+      return readReply(control.planStackGit({ stack: params.name, json: JSON.stringify(body) }, signal))
+    }),
+    ownRoute('GET /stack-settings', ({ signal }) => readReply(control.listStackSettings({}, signal))),
     ownRoute('DELETE /stacks/{name}/git', async ({ params, signal }) => {
       await control.removeStackGit({ stack: params.name, json: '' }, signal)
     }),

@@ -68,6 +68,8 @@ export function userHandlers(parts: ControlParts) {
 
     async listExcess({ reference, spec }: PutUserRequest): Promise<ReleaseReply> {
       validateUserSpec(spec)
+      // Only the grants of a stack limit what runs.
+      if (!isStackAccount({ spec })) return { json: '[]' }
       const stack = requireStackOf(reference, spec)
       return store.view((view) => ({ json: JSON.stringify(listExcess(view, { ...findAccount(view, stack), spec })) }))
     },

@@ -18,7 +18,7 @@ import { findIngress } from '../../allocator/index.ts'
 import { declaredHttpServices, hasRoutes, publishes } from '../../http-routes/http-services.ts'
 import { findPublisher, listProxyPorts } from '../../facts/published-ports.ts'
 import { containerOf, isOnHostNetwork } from '../../facts/service-state.ts'
-import type { ReadView } from '../../store/contract.ts'
+import type { ReadView, WriteView } from '../../store/contract.ts'
 import { isProxyName } from '../../http-routes/trusted-proxies.ts'
 import { linkOwnRoutes, ON_HOST_NETWORK } from './lost-routes.ts'
 import { warnOfAllowedNodes, warnOfTrustedNodes } from './node-ranges.ts'
@@ -41,17 +41,13 @@ export function httpHandlers({ store, systemClock }: ControlParts) {
     },
 
     async updateHttp(request: UpdateHttpRequest): Promise<HttpState> {
-      await store.update((view) => {
-        const cluster = view.cluster()
-        if (cluster === undefined || (request.enabled && findIngress(view) === undefined)) {
-          const command = 'essaim network create --driver overlay --ingress ingress'
-          throw failedPrecondition('no-ingress', `the HTTP ingress needs the ingress network: run "${command}"`)
-        }
-        const http = changed(view, request)
-        if (http.enabled && http.acme) validateAcmeSettings(view, http.acme)
-        view.update('cluster', { ...cluster, http })
-      })
+      await store.update((view) => writeSettings(view, request))
       return state()
+    },
+
+    async planHttp(request: UpdateHttpRequest): Promise<HttpState> {
+      const http = store.draft((view) => writeSettings(view, request))
+      return { settings: { ...http, imported: {} }, certificates: [], warnings: [] }
     },
 
     async importHttp({ values }: ImportHttpRequest): Promise<HttpImports> {
@@ -89,6 +85,18 @@ export function httpHandlers({ store, systemClock }: ControlParts) {
 }
 
 const listImports = (view: ReadView) => importedItems(declaredHttpServices(view))
+
+function writeSettings(view: WriteView, request: UpdateHttpRequest): HttpSettings {
+  const cluster = view.cluster()
+  if (cluster === undefined || (request.enabled && findIngress(view) === undefined)) {
+    const command = 'essaim network create --driver overlay --ingress ingress'
+    throw failedPrecondition('no-ingress', `the HTTP ingress needs the ingress network: run "${command}"`)
+  }
+  const http = changed(view, request)
+  if (http.enabled && http.acme) validateAcmeSettings(view, http.acme)
+  view.update('cluster', { ...cluster, http })
+  return http
+}
 
 function changed(view: ReadView, request: UpdateHttpRequest): HttpSettings {
   const current = httpSettings(view.cluster())

@@ -98,9 +98,7 @@ export function createStatusHandlers(components: StatusComponents) {
 
     addAlertTarget: (request: AlertTarget): Promise<AlertTarget> =>
       store.update((view) => {
-        // A stored target without a URL would also break the command that lists the targets.
-        if (!URL.canParse(request.url))
-          throw invalidArgument('bad-alert-target', 'the URL of the alert target is invalid')
+        requireUrl(request)
         const targets = listTargets(view)
         const name = chooseName(targets, request)
         const target = { ...request, name, id: newClusterObjectId(random), createdAtMs: readDate(clock).earliestMs }
@@ -108,18 +106,36 @@ export function createStatusHandlers(components: StatusComponents) {
         return target
       }),
 
+    updateAlertTarget: (request: AlertTarget): Promise<AlertTarget> =>
+      store.update((view) => {
+        requireUrl(request)
+        const { id, createdAtMs } = findTarget(view, request.name)
+        const target = { ...request, id, createdAtMs }
+        writeTargets(view, listTargets(view).map((each) => (each.id === id ? target : each)))
+        return target
+      }),
+
     removeAlertTarget: ({ reference }: RemoveRequest): Promise<object> =>
       store.update((view) => {
-        const kept = listTargets(view).filter(({ name }) => name !== reference)
-        if (kept.length === listTargets(view).length)
-          throw notFound('no-such-alert-target', `alert target ${reference} not found; "essaim alert ls" lists them`)
-        writeTargets(view, kept)
+        const { id } = findTarget(view, reference)
+        writeTargets(view, listTargets(view).filter((each) => each.id !== id))
         return {}
       }),
   }
 }
 
 const listTargets = (view: ReadView): readonly AlertTarget[] => view.cluster()?.alerts?.targets ?? []
+
+function findTarget(view: ReadView, name: string): AlertTarget {
+  const target = listTargets(view).find((each) => each.name === name)
+  if (target !== undefined) return target
+  throw notFound('no-such-alert-target', `alert target ${name} not found; "essaim alert ls" lists them`)
+}
+
+/** A stored target without a URL would also break the command that lists the targets. */
+function requireUrl({ url }: AlertTarget): void {
+  if (!URL.canParse(url)) throw invalidArgument('bad-alert-target', 'the URL of the alert target is invalid')
+}
 
 /** A restored cluster may be a drill. Its heartbeat would hide that the real cluster is dead. */
 const listActiveTargets = (view: ReadView): readonly AlertTarget[] =>

@@ -2,7 +2,7 @@
 import { ReleaseOrigin } from '../../../../proto/gen/objects.ts'
 import type { GitBranch, GitSource, Service, ServiceSpec } from '../../../../proto/gen/objects.ts'
 import { nameOf } from '../../../shared/service-spec/lookups.ts'
-import type { CommitOutcome, FollowedBranch, StackGit } from '../../../shared/api-types/git.ts'
+import type { CommitOutcome, FollowedBranch, GitPlan, GitSettings, StackGit, StackSettingsJson } from '../../../shared/api-types/git.ts'
 import { WEBHOOK_PATH } from '../../../shared/api-types/swarm.ts'
 import type { GitFacts } from '../../../shared/problems/index.ts'
 import { contentOf, isInProgress, isSameVersion, listReleases, specLeftBy } from '../releases/model/records.ts'
@@ -10,6 +10,7 @@ import { replicasOf, runsOnce, withContainer } from '../releases/model/specs.ts'
 import { containerOf, isAutomationPaused } from '../../facts/service-state.ts'
 import type { ReadView } from '../../store/index.ts'
 import { listServices } from '../../facts/stack-index.ts'
+import { findPreviewSource } from '../../facts/previews.ts'
 import { isPreviewBranch } from './branches.ts'
 import { formatFingerprint } from './deploy-key.ts'
 
@@ -21,15 +22,10 @@ const HIDDEN_ERROR = "the stack's deployers can read why"
  * @param deploys false for a user who may only view the stack
  */
 export function toGitJson(view: ReadView, source: GitSource, deploys: boolean): StackGit {
-  const { previews, publicKey, hostKey, error, statusError } = source
+  const { publicKey, hostKey, error, statusError } = source
   return {
     Stack: source.id,
-    URL: source.url,
-    Branch: source.branch,
-    Files: source.files,
-    AdminRights: source.adminRights,
-    HasToken: source.token !== '',
-    Registries: Object.keys(source.registryAuth),
+    ...toPublicSettings(source),
     ...(publicKey && { DeployKey: publicKey }),
     ...(hostKey && { HostKey: formatFingerprint(hostKey) }),
     ...(deploys && { WebhookPath: `${WEBHOOK_PATH}${source.webhookId}/${source.webhookToken}` }),
@@ -37,6 +33,19 @@ export function toGitJson(view: ReadView, source: GitSource, deploys: boolean): 
     ...(statusError && { StatusError: deploys ? statusError : HIDDEN_ERROR }),
     ...(isAutomationPaused(view) && { Paused: true }),
     Drift: findDrift(view, source),
+    Branches: source.branches.map((branch) => toBranchJson(branch, stateOf(view, source, branch), deploys)),
+  }
+}
+
+function toPublicSettings(source: GitSource): Omit<GitSettings, 'HostKey' | 'CA' | 'WebURL'> {
+  const { previews } = source
+  return {
+    URL: source.url,
+    Branch: source.branch,
+    Files: source.files,
+    AdminRights: source.adminRights,
+    HasToken: source.token !== '',
+    Registries: Object.keys(source.registryAuth),
     ...(previews && {
       Previews: {
         Pattern: previews.pattern,
@@ -48,8 +57,33 @@ export function toGitJson(view: ReadView, source: GitSource, deploys: boolean): 
         MemoryBytes: previews.memoryBytes,
       },
     }),
-    Branches: source.branches.map((branch) => toBranchJson(branch, stateOf(view, source, branch), deploys)),
   }
+}
+
+const toGitSettings = (source: GitSource): GitSettings => ({
+  ...toPublicSettings(source),
+  HostKey: source.hostKey,
+  CA: source.caPem,
+  WebURL: source.webUrl,
+})
+
+export function toGitPlan(current: GitSource, next: GitSource): GitPlan {
+  const domains = Object.keys({ ...current.registryAuth, ...next.registryAuth })
+  return {
+    ...toGitSettings(next),
+    ChangesToken: current.token !== next.token,
+    ChangedRegistries: domains.filter((domain) => current.registryAuth[domain] !== next.registryAuth[domain]),
+  }
+}
+
+export function listStackSettings(view: ReadView): readonly StackSettingsJson[] {
+  const names = new Set([...view.list('stackSettings'), ...view.list('gitSource')].map(({ id }) => id))
+  const stacks = [...names].filter((name) => findPreviewSource(view, name) === undefined)
+  return stacks.map((Name) => {
+    const source = view.get('gitSource', Name)
+    const Contained = view.get('stackSettings', Name)?.contained
+    return { Name, ...(Contained !== undefined && { Contained }), ...(source?.url && { Git: toGitSettings(source) }) }
+  })
 }
 
 function toBranchJson(branch: GitBranch, State: FollowedBranch['State'], deploys: boolean): FollowedBranch {

@@ -25,7 +25,7 @@ import type { CallContext, MessageSink } from '../../rpc/contract.ts'
 import { isAutomationPaused } from '../../facts/service-state.ts'
 import type { ReadView, Store, WriteView } from '../../store/index.ts'
 import { isPreviewBranch, recordResult, writeSource } from './branches.ts'
-import { toGitJson } from './describe.ts'
+import { listStackSettings, toGitJson, toGitPlan } from './describe.ts'
 import { applySettings } from './settings.ts'
 
 export interface GitHandlerParts {
@@ -59,12 +59,25 @@ export function gitHandlers({ store, clock, random }: GitHandlerParts) {
      * @throws the errors of `applySettings`; resource-exhausted `bad-repository`
      */
     async updateStackGit({ stack, json }: GitRequest, call: CallContext): Promise<ReleaseReply> {
-      // Imported lazily, because no other call needs the schema library in the manager's process.
-      const { parseUpdate } = await import('../../../shared/api-types/git-update.ts')
-      const change = parseUpdate(json)
+      const change = await parseChange(json)
       const granted = await store.update((view) => update(view, { random, user: userOf(view, call) }, stack, change))
       return show(stack, call, granted)
     },
+
+    /**
+     * Leaves out the delegation, which depends on grants that the admin may be about to give.
+     * @throws the errors of `applySettings`
+     */
+    async planStackGit({ stack, json }: GitRequest): Promise<ReleaseReply> {
+      const change = await parseChange(json)
+      return store.view((view) => {
+        const current = view.get('gitSource', stack) ?? GitSource.create({ id: stack })
+        const next = applySettings({ view, random, user: undefined }, current, change)
+        return { json: JSON.stringify(toGitPlan(current, next)) }
+      })
+    },
+
+    listStackSettings: async (): Promise<ReleaseReply> => ({ json: JSON.stringify(store.view(listStackSettings)) }),
 
     /**
      * Disconnects a stack from its repository, or expires a preview.
@@ -98,6 +111,12 @@ export function gitHandlers({ store, clock, random }: GitHandlerParts) {
       return { stack: result.stack, source: store.view((view) => view.get('gitSource', result.stack)) }
     },
   }
+}
+
+async function parseChange(json: string): Promise<StackGitUpdate> {
+  // Imported lazily, because no other call needs the schema library in the manager's process.
+  const { parseUpdate } = await import('../../../shared/api-types/git-update.ts')
+  return parseUpdate(json)
 }
 
 /**

@@ -44,6 +44,25 @@ export const BackupEnableReply = z.object({
 })
 export type BackupEnableReply = Infer<typeof BackupEnableReply>
 
+/** What an admin has set, without credentials. */
+export const BackupSettingsJson = z.object({
+  URL: TEXT,
+  Region: TEXT,
+  CA: TEXT,
+  /** One key in each line. */
+  HostKey: TEXT,
+  /** '' for the default, with which replicated volumes get more frequent backups. */
+  Schedule: TEXT,
+  Keep: TEXT,
+  Tests: z.enum(['weekly', 'off']),
+  /** Which of `User`, `Password` and `SSHKey` have a value. */
+  Credentials: TEXTS,
+})
+export type BackupSettingsJson = Infer<typeof BackupSettingsJson>
+
+export const BackupPlan = z.object({ ...BackupSettingsJson.shape, ChangedCredentials: TEXTS })
+export type BackupPlan = Infer<typeof BackupPlan>
+
 export const RestoreTestResult = z.object({
   Time: TIME,
   /** `files` were restored, a `service` started on them, or a `dump` was read. */
@@ -109,6 +128,8 @@ export const BackupStatus = z.object({
   Tests: z.enum(['weekly', 'off']),
   Items: z.array(BackupSubject),
   Warnings: TEXTS,
+  /** Only for admins. */
+  Settings: z.optional(BackupSettingsJson),
 })
 export type BackupStatus = Infer<typeof BackupStatus>
 
@@ -193,6 +214,8 @@ export const BACKUP_ROUTES = {
   'GET /backups': { role: 'deployer', reply: BackupStatus },
   /** Turns backups on, or changes their settings. */
   'POST /backups/enable': { role: 'admin', long: true, body: BackupEnableRequest, reply: BackupEnableReply },
+  /** Checks settings and a changed target, and returns them as they would be stored. Changes nothing. */
+  'POST /backups/plan': { role: 'admin', long: true, body: BackupEnableRequest, reply: BackupPlan },
   /** Turns backups off, and keeps those that exist. */
   'POST /backups/disable': { role: 'admin' },
   /** Lets a restored cluster start the automation that was paused, such as following git. */

@@ -110,11 +110,42 @@ export const StackGit = z.object({
 })
 export type StackGit = Infer<typeof StackGit>
 
+/** What has been set for a repository, without credentials. */
+export const GitSettings = z.object({
+  ...z.pick(StackGit, { URL: true, Branch: true, Files: true, AdminRights: true, HasToken: true }).shape,
+  ...z.pick(StackGit, { Registries: true, Previews: true }).shape,
+  /** The pinned key itself. */
+  HostKey: TEXT,
+  CA: TEXT,
+  WebURL: TEXT,
+})
+export type GitSettings = Infer<typeof GitSettings>
+
+export const GitPlan = z.object({
+  ...GitSettings.shape,
+  ChangesToken: FLAG,
+  /** The domains whose login would change. */
+  ChangedRegistries: TEXTS,
+})
+export type GitPlan = Infer<typeof GitPlan>
+
+export const StackSettingsJson = z.object({
+  Name: TEXT,
+  /** Absent if neither a release nor an admin has decided that. */
+  Contained: z.optional(FLAG),
+  Git: z.optional(GitSettings),
+})
+export type StackSettingsJson = Infer<typeof StackSettingsJson>
+
 export const GIT_ROUTES = {
   /** Returns the repository that a stack follows. For a preview, it is that of its stack. */
   'GET /stacks/{name}/git': { role: 'viewer', reply: StackGit },
   /** Lets a stack follow a repository, or changes how it does. */
   'POST /stacks/{name}/git': { role: 'deployer', body: StackGitUpdate, reply: StackGit },
+  /** Checks a change, and returns the settings as they would be stored. Changes nothing. */
+  'POST /stacks/{name}/git/plan': { role: 'admin', body: StackGitUpdate, reply: GitPlan },
+  /** Lists the repository and the containment of each stack, also before its first release. Previews are left out. */
+  'GET /stack-settings': { role: 'admin', reply: z.array(StackSettingsJson) },
   /** Stops following, and removes the previews. For a preview, removes it until its next commit. */
   'DELETE /stacks/{name}/git': { role: 'deployer', status: 204 },
 } satisfies RouteTable

@@ -46,6 +46,9 @@ export const HttpEnableRequest = z.object({
 })
 export type HttpEnableRequest = Infer<typeof HttpEnableRequest>
 
+export const HttpSettingsJson = z.required(HttpEnableRequest)
+export type HttpSettingsJson = Infer<typeof HttpSettingsJson>
+
 /** The traffic of a route during the last minute. */
 export const RouteFigures = z.object({
   RequestsPerSecond: NUMBER,
@@ -100,7 +103,7 @@ export const DomainCertificate = z.object({
 export type DomainCertificate = Infer<typeof DomainCertificate>
 
 export const HttpStatus = z.object({
-  ...z.required(HttpEnableRequest).shape,
+  ...HttpSettingsJson.shape,
   ProxyProtocolFrom: TEXTS,
   Enabled: FLAG,
   Nodes: z.array(z.object({ ID: TEXT, Hostname: TEXT, Problem: TEXT })),
@@ -175,6 +178,8 @@ export const HTTP_ROUTES = {
   'GET /http': { role: 'admin', reply: HttpStatus },
   /** Starts the proxy on every node, or changes its settings. */
   'POST /http/enable': { role: 'admin', body: HttpEnableRequest },
+  /** Checks settings, and returns them as `POST /http/enable` would store them. Changes nothing. */
+  'POST /http/plan': { role: 'admin', body: HttpEnableRequest, reply: HttpSettingsJson },
   /** Stops the proxies. */
   'POST /http/disable': { role: 'admin' },
   /** Imports Traefik's configuration. */

@@ -170,10 +170,15 @@ export const AlertTarget = z.object({
   /** Only scheme, host and port: the rest of a webhook's URL is its password. */
   URL: TEXT,
   To: TEXTS,
+  From: z.optional(TEXT),
+  CA: z.optional(TEXT),
   /** Why the last message did not arrive, or ''. */
   Error: TEXT,
 })
 export type AlertTarget = Infer<typeof AlertTarget>
+
+export const AlertPlan = z.object({ ...AlertTarget.shape, ChangesURL: FLAG })
+export type AlertPlan = Infer<typeof AlertPlan>
 
 export const AlertTestReply = z.object({
   /** '' if the target has accepted the message. */
@@ -190,6 +195,10 @@ export const STATUS_ROUTES = {
   'GET /alerts': { role: 'admin', reply: z.array(AlertTarget) },
   /** Adds a target of alerts. */
   'POST /alerts/create': { role: 'admin', body: AlertCreateRequest, status: 201, reply: AlertTarget },
+  /** Replaces the settings of a target. Only a `URL` that is absent keeps its value. */
+  'POST /alerts/{name}/update': { role: 'admin', body: AlertCreateRequest, reply: AlertTarget },
+  /** Checks a new or changed target, and returns it as it would be stored. Changes nothing. */
+  'POST /alerts/{name}/plan': { role: 'admin', body: AlertCreateRequest, reply: AlertPlan },
   /** Sends a test message to a target. */
   'POST /alerts/{name}/test': { role: 'admin', reply: AlertTestReply },
   /** Removes a target of alerts. */

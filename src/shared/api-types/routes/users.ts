@@ -175,7 +175,7 @@ export const USER_ROUTES = {
     body: UserSpecJson,
     reply: UserJson,
   },
-  /** Lists what exceeds these grants of the stack `stack:NAME`, and has not stopped. Changes nothing. */
+  /** Checks a spec. For a stack, `stack:NAME`, lists what exceeds its grants and has not stopped. Changes nothing. */
   'POST /users/{id}/plan': { role: 'admin', body: UserSpecJson, reply: z.array(Excess) },
   /** Issues a certificate for a user's key. */
   'POST /users/{id}/certificate': { role: 'admin', body: UserCertificateRequest, reply: UserCertificateReply },
