@@ -81,6 +81,8 @@ if [ "${1:-}" = only ]; then
       restic-debian-13) from_debian_13 usr/bin/restic bin/restic-debian-13 restic ;;
       traefik) from_conda_forge traefik traefik=3.7.1 ;;
       oauth2-proxy) from_conda_forge oauth2-proxy oauth2-proxy=7.15.1 ;;
+      sops) from_conda_forge sops go-sops ;;
+      age-keygen) missing+=(age) ;;
       weed) from_conda_forge weed seaweedfs ;;
       gitea) from_conda_forge gitea gitea ;;
       # Later versions come without a client.

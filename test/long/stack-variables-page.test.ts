@@ -1,4 +1,5 @@
 /** Runs the commands of docs/guides/variables.md on the page's own example, and checks what the page promises. */
+// Needs: sops age-keygen
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -22,8 +23,8 @@ test('the guide to variables works as written', async () => {
   using users = new TestUsers(cluster, m1)
   await Promise.all([cluster.formSwarm(['m1']), cluster.importDemoImage('base:1')])
   const run = (directory: string, script: string) => users.run('local', `exec 2>&1\ncd ${directory}\n${script}`)
-  const follow = (heading: string, directory = 'shop') =>
-    run(directory, COMMANDS.get(heading)?.join(' && ') ?? assert.fail(`no commands in "${heading}"`))
+  const follow = (heading: string, directory = 'shop', setup = '') =>
+    run(directory, setup + '\n' + (COMMANDS.get(heading)?.join(' && ') ?? assert.fail(`no commands in "${heading}"`)))
   const readValue = async (service: string, name: string) =>
     parseEnv(await m1.docker('exec', `shop_${service}.1`, 'env'))[name]
   const readWeb = async () => [await readValue('web', 'VERSION'), await readValue('web', 'SESSION_KEY')]
@@ -73,4 +74,13 @@ test('the guide to variables works as written', async () => {
   const stored = await follow('Who can read the values')
   assert.match(stored, /SESSION_KEY.*s3cret/)
   assert.doesNotMatch(stored, /TAG/)
+
+  await follow('Keep the secrets in git')
+  await run('shop', 'git -c user.name=Ada -c user.email=ada@shop commit -qm Secrets; git clone -q . ../ci')
+  assert.doesNotMatch(await run('ci', 'cat secrets.yaml'), /hunter3/)
+  await assert.rejects(follow('Deploy them from CI', 'ci'), /Failed to get the data key/)
+  const log = await follow('Deploy them from CI', 'ci', 'export SOPS_AGE_KEY="$(cat ../ci.key)"')
+  assert.doesNotMatch(log, /hunter3/)
+  assert.equal(await m1.docker('exec', 'shop_web.1', 'sh', '-c', 'echo "$SESSION_KEY"'), 'pa$$ #1')
+  assert.equal(await readValue('mailer', 'SMTP_PASSWORD'), 'hunter3')
 })

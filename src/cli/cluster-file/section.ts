@@ -76,7 +76,9 @@ export function listDifferences(before: unknown, after: unknown, place = ''): re
     )
   }
   if (isDeepStrictEqual(before, after) || (isEmpty(before) && isEmpty(after))) return []
-  return [{ Field: place, ...(!isEmpty(before) && { Before: show(before) }), ...(!isEmpty(after) && { After: show(after) }) }]
+  return [
+    { Field: place, ...(!isEmpty(before) && { Before: show(before) }), ...(!isEmpty(after) && { After: show(after) }) },
+  ]
 }
 
 /** Labels differ also if only one side has a label without a value. */
@@ -118,7 +120,9 @@ export function listPruned(present: object, wanted: object, subject: string, con
 export function createRenaming<const Table extends Readonly<Record<string, string>>>(table: Table) {
   const pairs = Object.entries(table)
   const pick = (values: Readonly<Record<string, unknown>>, from: 0 | 1): object =>
-    Object.fromEntries(pairs.flatMap((pair) => (values[pair[from]] === undefined ? [] : [[pair[1 - from], values[pair[from]]]])))
+    Object.fromEntries(
+      pairs.flatMap((pair) => (values[pair[from]] === undefined ? [] : [[pair[1 - from], values[pair[from]]]])),
+    )
   return {
     toKeys: <Json extends Partial<Record<Table[keyof Table], unknown>>>(json: Json) =>
       pick(json, 1) as { readonly [Key in keyof Table]: Json[Table[Key]] },

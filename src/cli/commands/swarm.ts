@@ -283,7 +283,22 @@ const apply: CommandSpec = {
 const swarm: GroupSpec = {
   name: 'swarm',
   help: 'Manage Swarm',
-  commands: [apply, ca, diff, exportFile, init, join, joinToken, leave, restore, snapshot, unlock, unlockKey, update, upgrade],
+  commands: [
+    apply,
+    ca,
+    diff,
+    exportFile,
+    init,
+    join,
+    joinToken,
+    leave,
+    restore,
+    snapshot,
+    unlock,
+    unlockKey,
+    update,
+    upgrade,
+  ],
 }
 
 export default [swarm]

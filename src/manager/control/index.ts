@@ -54,10 +54,7 @@ type RunHandlers = `${'create' | 'follow' | 'start' | 'leave' | 'stop' | 'delete
 type StopHandlers = `${'stop' | 'start' | 'restart'}Stack` | 'getStackState'
 type TagHandlers = 'getStackVersions' | 'recordPull'
 type GitHandlers =
-  | `${'get' | 'update' | 'plan' | 'remove'}StackGit`
-  | 'listStackSettings'
-  | 'watchGitSources'
-  | 'recordGitResult'
+  `${'get' | 'update' | 'plan' | 'remove'}StackGit` | 'listStackSettings' | 'watchGitSources' | 'recordGitResult'
 
 /** The handlers of `ControlService` that this directory implements. */
 export type ControlHandlers = Omit<

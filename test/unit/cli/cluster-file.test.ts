@@ -125,7 +125,12 @@ const STORED_FIELDS: Record<string, { readonly keys: Record<string, string>; rea
     others: 'deployer_id',
   },
   BackupSettings: {
-    keys: { enabled: 'backups.enabled', schedule: 'backups.schedule', keep: 'backups.keep', tests_off: 'backups.tests' },
+    keys: {
+      enabled: 'backups.enabled',
+      schedule: 'backups.schedule',
+      keep: 'backups.keep',
+      tests_off: 'backups.tests',
+    },
     others: 'target recovery_key enabled_at_ms restores schedule_set recovery_time_ms',
   },
   BackupTarget: {
@@ -198,10 +203,9 @@ test('the example in the guide is valid', () => {
 
 test('a credential must be a variable with a value, and no error quotes it', () => {
   for (const value of ['hunter2', 'x${A}', '${A:-hunter2}', '4711'])
-    assert.throws(
-      () => read(`backups:\n  password: ${value}`, { A: 'a' }),
-      { message: 'cluster.yaml:2: backups.password is a credential, so write it as ${VARIABLE}' },
-    )
+    assert.throws(() => read(`backups:\n  password: ${value}`, { A: 'a' }), {
+      message: 'cluster.yaml:2: backups.password is a credential, so write it as ${VARIABLE}',
+    })
   const file = 'backups: { password: "${A}", to: "${B}" }\nalerts: { ops: { url: "${C}" } }'
   assert.throws(() => read(file, { C: '' }), /needs these variables: A, C, B\./)
   assert.equal(read(file, { A: 'pa$$word', B: '/b', C: 'c' }).backups?.password, 'pa$$word')

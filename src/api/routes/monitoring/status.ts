@@ -117,7 +117,15 @@ function toForeignFault(problem: Problem): Problem | undefined {
 
 function toApiTarget({ name, format, url, recipients, sender, caPem }: AlertTarget, error: string): ApiTarget {
   const { protocol, host } = new URL(url)
-  return { Name: name, Format: format as AlertFormat, URL: `${protocol}//${host}`, To: recipients, From: sender, CA: caPem, Error: error }
+  return {
+    Name: name,
+    Format: format as AlertFormat,
+    URL: `${protocol}//${host}`,
+    To: recipients,
+    From: sender,
+    CA: caPem,
+    Error: error,
+  }
 }
 
 async function list(ctx: Caller, deps: StatusRouteDeps): Promise<readonly ApiTarget[]> {

@@ -45,12 +45,10 @@ export const alerts: Section<'alerts'> = {
     const steps: SettingStep[] = []
     for (const [name, entry] of Object.entries(wanted))
       steps.push(...(await planTarget(cli, name, entry, stored.get(name))))
-    const removals = listPruned(present, wanted, 'alerts', context).map(
-      (Name): SettingStep => ({
-        change: { Action: 'remove', Kind: 'alert', Name },
-        run: () => cli.client().call('DELETE /alerts/{name}', { params: { name: Name } }),
-      }),
-    )
+    const removals = listPruned(present, wanted, 'alerts', context).map((Name): SettingStep => ({
+      change: { Action: 'remove', Kind: 'alert', Name },
+      run: () => cli.client().call('DELETE /alerts/{name}', { params: { name: Name } }),
+    }))
     return [...steps, ...removals]
   },
 }

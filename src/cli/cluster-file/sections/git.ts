@@ -58,7 +58,12 @@ function toPreviewUpdate(previews: NonNullable<GitEntry['previews']>): NonNullab
   }
 }
 
-function toUpdate(place: string, wanted: GitEntry, present: GitEntry | undefined, context: PlanContext): StackGitUpdate {
+function toUpdate(
+  place: string,
+  wanted: GitEntry,
+  present: GitEntry | undefined,
+  context: PlanContext,
+): StackGitUpdate {
   const { url, token, registries = {}, previews } = wanted
   if (url === undefined || url.includes('#')) throw refuse(`${place} needs a url, and its branch under the key branch`)
   const branch = wanted.branch ?? (url === present?.url ? present.branch : undefined)

@@ -94,7 +94,10 @@ export const swarm: Section<'swarm'> = {
     const labels = wanted.labels ? mergeEntries(presentLabels, wanted.labels, 'swarm.labels', context) : presentLabels
     // Only a round trip gives the defaults of the keys that the file lacks.
     const next = toSettings(toSpec({ ...present, ...wanted, labels }))
-    const Fields = [...listLabelDifferences(presentLabels, labels), ...listDifferences(present, { ...next, labels: {} })]
+    const Fields = [
+      ...listLabelDifferences(presentLabels, labels),
+      ...listDifferences(present, { ...next, labels: {} }),
+    ]
     if (Fields.length === 0) return []
     const locks = next.autolock === true && present.autolock !== true
     const consequences = [

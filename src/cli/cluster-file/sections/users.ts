@@ -64,7 +64,8 @@ async function planUser(
   const showHandover = ({ Handover = [] }: UserJson): boolean => cli.stderr.write(toLines(Handover))
   if (stored !== undefined) {
     const query = { version: stored.Version.Index }
-    const run = (): Promise<unknown> => client.call('POST /users/{id}/update', { params, query, body }).then(showHandover)
+    const run = (): Promise<unknown> =>
+      client.call('POST /users/{id}/update', { params, query, body }).then(showHandover)
     return [{ change: { Action: 'update', Kind: 'user', Name, Fields }, run }]
   }
   const hasApi = await willBeEnabled('api', context)

@@ -111,14 +111,20 @@ export function createStatusHandlers(components: StatusComponents) {
         requireUrl(request)
         const { id, createdAtMs } = findTarget(view, request.name)
         const target = { ...request, id, createdAtMs }
-        writeTargets(view, listTargets(view).map((each) => (each.id === id ? target : each)))
+        writeTargets(
+          view,
+          listTargets(view).map((each) => (each.id === id ? target : each)),
+        )
         return target
       }),
 
     removeAlertTarget: ({ reference }: RemoveRequest): Promise<object> =>
       store.update((view) => {
         const { id } = findTarget(view, reference)
-        writeTargets(view, listTargets(view).filter((each) => each.id !== id))
+        writeTargets(
+          view,
+          listTargets(view).filter((each) => each.id !== id),
+        )
         return {}
       }),
   }

@@ -2,7 +2,14 @@
 import { ReleaseOrigin } from '../../../../proto/gen/objects.ts'
 import type { GitBranch, GitSource, Service, ServiceSpec } from '../../../../proto/gen/objects.ts'
 import { nameOf } from '../../../shared/service-spec/lookups.ts'
-import type { CommitOutcome, FollowedBranch, GitPlan, GitSettings, StackGit, StackSettingsJson } from '../../../shared/api-types/git.ts'
+import type {
+  CommitOutcome,
+  FollowedBranch,
+  GitPlan,
+  GitSettings,
+  StackGit,
+  StackSettingsJson,
+} from '../../../shared/api-types/git.ts'
 import { WEBHOOK_PATH } from '../../../shared/api-types/swarm.ts'
 import type { GitFacts } from '../../../shared/problems/index.ts'
 import { contentOf, isInProgress, isSameVersion, listReleases, specLeftBy } from '../releases/model/records.ts'
