@@ -44,7 +44,7 @@ const FIXED_NAMES: readonly RegExp[] = [
   /(['"`])[a-z-]*(folders?|damaged)[a-z-]*\1/g,
   /[.'!]damaged|former-folders\.jsonl|writableFolders/g,
   // Fields and flags
-  /\b(Folder|[hH]ostFolders)\b|[-+]host-folders?|\.folders\b|\b(folders?|damaged):/g,
+  /\b(Folder|[hH]ostFolders)\b|[-+]host-folders?|host_folders|\.folders\b|\b(folders?|damaged):/g,
   /progress\.eviction|\beviction\??:/g,
   /[aA]dminRights|admin_rights|'admin rights'|ESSAIM_JUDGE_CACHE/g,
   // Linux and Docker

@@ -14,8 +14,8 @@ import { imagesOfMount } from '../../shared/service-spec/mounts.ts'
 const TIMEOUT_MS = 5_000
 
 /**
- * Returns the images that services need for new tasks and for a rollback. Returns none on a worker. A prune must also work
- * when a full disk has stopped the managers. Any image that no registry can replace then counts as needed.
+ * Returns the images that services need for new tasks and for a rollback. Returns none on a worker. A prune must
+ * also work when a full disk has stopped the managers. Any image that no registry can replace then counts as needed.
  */
 export async function imagesOfServices(
   swarm: Pick<SwarmNode, 'manager'>,

@@ -19,7 +19,7 @@ async function listNodes(cli: Cli): Promise<ReadonlyMap<string, NodeObject>> {
   return new Map(entries.sort(([left], [right]) => left.localeCompare(right)))
 }
 
-/** Judges only the constraints on labels. As for the scheduler, a missing label is empty, and case does not matter. */
+/** Evaluates only constraints on labels. As in the scheduler, a missing label is empty, and case does not matter. */
 function meetsConstraints(constraints: readonly string[], labels: NodeLabels): boolean {
   return constraints.map(splitConstraint).every((parts) => {
     if (!parts?.key.toLowerCase().startsWith(LABEL_PREFIX)) return true
