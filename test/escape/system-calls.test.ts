@@ -4,6 +4,7 @@ import assert from 'node:assert/strict'
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { after, before, test } from 'node:test'
 import { isOwnAppArmorProfile } from '../../src/runtime/container/index.ts'
+import { OLD_CALLS } from '../../src/runtime/spec/seccomp-syscalls.ts'
 import { AttackedHost, HOST_PROGRAMS } from './attacked-host.ts'
 
 const host = new AttackedHost('s')
@@ -12,6 +13,7 @@ after(() => host.remove())
 
 const programs = { HostConfig: { Binds: HOST_PROGRAMS } }
 const EPERM = 1
+const ENOSYS = 38
 /** AF_ALG, AF_VSOCK. */
 const REFUSED = [38, 40]
 /** Number of socket(2). */
@@ -43,9 +45,41 @@ test('namespaces cannot be created', async () => {
   }
 })
 
+/** Makes each call with invalid arguments, and returns the errors. */
+async function tryCalls(calls: readonly (readonly number[])[], SecurityOpt: readonly string[] = []) {
+  const script = calls.map((call) => `syscall(${call.join()}, -1, -1, -1, -1); printf "%d ", $!`).join('; ')
+  const { output } = await host.run(`perl -e '${script}'`, { HostConfig: { Binds: HOST_PROGRAMS, SecurityOpt } })
+  return output.trim().split(' ').map(Number)
+}
+
+const [KEYCTL, CLONE] = process.arch === 'x64' ? [250, 56] : [219, 220]
+const IO_URING_SETUP = 425
+const CLONE3 = 435
+const GETXATTRAT = 464
+const FILE_GETATTR = 468
+/** The kernel refuses this pair, so no process is created. */
+const NEWUSER_AND_FS = 0x1000_0200
+
+test('calls that are newer than the profile or libseccomp look unknown, and refused ones look forbidden', async () => {
+  const [attribute, ...others] = await tryCalls([
+    [GETXATTRAT],
+    [FILE_GETATTR],
+    [KEYCTL],
+    [IO_URING_SETUP],
+    [CLONE, NEWUSER_AND_FS],
+  ])
+  assert.notEqual(attribute, EPERM)
+  assert.deepEqual(others, [ENOSYS, EPERM, EPERM, EPERM])
+})
+
+test('with a profile that is older than clone3, libc is told to use clone', async () => {
+  const names = [...OLD_CALLS.filter((name) => name !== 'keyctl'), 'arch_prctl', 'statx']
+  const profile = { defaultAction: 'SCMP_ACT_ERRNO', syscalls: [{ names, action: 'SCMP_ACT_ALLOW' }] }
+  assert.deepEqual(await tryCalls([[CLONE3], [KEYCTL]], [`seccomp=${JSON.stringify(profile)}`]), [ENOSYS, EPERM])
+})
+
 const AF_INET = 2
 const EACCES = 13
-const ENOSYS = 38
 
 /** Runs a 32-bit program for each address family, and returns their exit codes. */
 async function open32(image: string, call: SocketCall, families: readonly number[]): Promise<readonly number[]> {
@@ -75,7 +109,7 @@ test('a 32-bit program gets no socket of AF_ALG or AF_VSOCK, not even by socketc
   const confined = (await host.call('GET', '/info')).text.includes('name=apparmor') && isOwnAppArmorProfile()
   assert.deepEqual(
     await open32('old:1', 'socketcall', families),
-    confined ? [0, EACCES, EACCES] : [ENOSYS, ENOSYS, ENOSYS],
+    confined ? [0, EACCES, EACCES] : [EPERM, EPERM, EPERM],
   )
 })
 

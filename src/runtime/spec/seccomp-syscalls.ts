@@ -89,3 +89,25 @@ export const ALLOWED_BY_ARCHITECTURE: Readonly<Record<string, readonly string[]>
   riscv64: ['riscv_flush_icache'],
   s390x: words('s390_pci_mmio_read s390_pci_mmio_write s390_runtime_instr'),
 }
+
+/** The calls since Linux 4.9, in the order of their numbers. */
+export const RECENT_CALLS: readonly string[] =
+  words(`pkey_mprotect pkey_alloc pkey_free statx io_pgetevents rseq uretprobe
+  clock_gettime64 clock_settime64 clock_adjtime64 clock_getres_time64 clock_nanosleep_time64 timer_gettime64 timer_settime64
+  timerfd_gettime64 timerfd_settime64 utimensat_time64 pselect6_time64 ppoll_time64 io_pgetevents_time64 recvmmsg_time64
+  mq_timedsend_time64 mq_timedreceive_time64 semtimedop_time64 rt_sigtimedwait_time64 futex_time64 sched_rr_get_interval_time64
+  pidfd_send_signal io_uring_setup io_uring_enter io_uring_register open_tree move_mount fsopen fsconfig fsmount fspick pidfd_open
+  clone3 close_range openat2 pidfd_getfd faccessat2 process_madvise epoll_pwait2 mount_setattr quotactl_fd landlock_create_ruleset
+  landlock_add_rule landlock_restrict_self memfd_secret process_mrelease futex_waitv set_mempolicy_home_node cachestat fchmodat2
+  map_shadow_stack futex_wake futex_wait futex_requeue statmount listmount lsm_get_self_attr lsm_set_self_attr lsm_list_modules mseal
+  setxattrat getxattrat listxattrat removexattrat open_tree_attr file_getattr file_setattr`)
+
+/** The calls that Linux still has, and that are neither recent nor special to one architecture. */
+export const OLD_CALLS: readonly string[] = [
+  ...new Set([
+    ...ALWAYS_ALLOWED,
+    ...Object.values(ALLOWED_BY_CAPABILITY).flat(),
+    ...words(`add_key keyctl request_key kexec_load kexec_file_load migrate_pages move_pages personality pivot_root socket swapon
+      swapoff sysfs uselib userfaultfd ustat`),
+  ]).difference(new Set(RECENT_CALLS)),
+]

@@ -1,6 +1,7 @@
 /** Builds the seccomp filter of a container: Docker's default profile, a custom profile, or none. */
 import { invalidArgument } from '../../shared/base/errors.ts'
 import type { OciSeccomp, OciSeccompArgument, OciSeccompRule, SeccompAction } from '../oci/runtime-spec.ts'
+import { withEnosysForNewerCalls } from './seccomp-enosys.ts'
 import { ALLOWED_BY_ARCHITECTURE, ALLOWED_BY_CAPABILITY, ALWAYS_ALLOWED } from './seccomp-syscalls.ts'
 
 /**
@@ -38,6 +39,7 @@ const ADDRESS_FAMILIES = [
   { first: 44, size: 4 },
   { first: 48, size: 16 },
 ]
+const REFUSED_FAMILIES = [38, 40]
 /**
  * Allowed arguments of personality(2): Linux, 32-bit Linux (0x8), both also with UNAME26 (0x20000), and the query of
  * the current value. Others could switch off address randomisation.
@@ -57,7 +59,7 @@ export type ForeignCalls = 'none' | 'no-socketcall' | 'all'
  * Refuses socketcall(2) explicitly. Otherwise libseccomp would allow it because `socket` is allowed, but without the
  * conditions on the address family.
  */
-const NO_SOCKETCALL: OciSeccompRule = { names: ['socketcall'], action: 'SCMP_ACT_ERRNO', errnoRet: ENOSYS }
+const NO_SOCKETCALL: OciSeccompRule = { names: ['socketcall'], action: 'SCMP_ACT_ERRNO', errnoRet: EPERM }
 
 /**
  * Returns the default profile.
@@ -99,6 +101,12 @@ function makeDefault(capabilities: readonly string[], architecture: string, fore
       action: 'SCMP_ACT_ALLOW',
       args: [{ index: 0, value: 2 ** 32 - size, valueTwo: first, op: 'SCMP_CMP_MASKED_EQ' }],
     })),
+    ...REFUSED_FAMILIES.map((family): OciSeccompRule => ({
+      names: ['socket'],
+      action: 'SCMP_ACT_ERRNO',
+      errnoRet: EPERM,
+      args: [{ index: 0, value: 2 ** 32 - 1, valueTwo: family, op: 'SCMP_CMP_MASKED_EQ' }],
+    })),
     ...PERSONALITIES.map((value): OciSeccompRule => ({
       names: ['personality'],
       action: 'SCMP_ACT_ALLOW',
@@ -117,12 +125,12 @@ function makeDefault(capabilities: readonly string[], architecture: string, fore
       { names: ['clone3'], action: 'SCMP_ACT_ERRNO', errnoRet: ENOSYS },
     )
   }
-  return {
+  return withEnosysForNewerCalls({
     defaultAction: 'SCMP_ACT_ERRNO',
     defaultErrnoRet: EPERM,
     architectures: (ARCHITECTURES[architecture] ?? []).slice(0, foreign === 'none' ? 1 : undefined),
     syscalls: rules,
-  }
+  })
 }
 
 interface ProfileCondition {
@@ -179,13 +187,13 @@ export function customSeccomp(
       ...(rule.args && rule.args.length > 0 ? { args: rule.args } : {}),
     }))
   const architectures = profile.architectures?.length ? profile.architectures : mapped
-  return {
+  return withEnosysForNewerCalls({
     defaultAction: profile.defaultAction,
     ...(profile.defaultErrnoRet === undefined ? {} : { defaultErrnoRet: profile.defaultErrnoRet }),
     ...(architectures.length > 0 ? { architectures } : {}),
     ...(profile.flags === undefined ? {} : { flags: profile.flags }),
     syscalls: rules,
-  }
+  })
 }
 
 function parseProfile(text: string): Profile {

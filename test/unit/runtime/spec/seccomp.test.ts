@@ -75,8 +75,19 @@ test('a rule that excludes a kernel version applies only to older kernels', () =
     defaultAction: 'SCMP_ACT_ERRNO',
     syscalls: [{ names: ['a'], action: 'SCMP_ACT_ALLOW', excludes: { minKernel: '6.1' } }],
   })
-  const counts = ['5.15', '6.1', '6.12'].map((kernel) => customSeccomp(profile, [], 'amd64', kernel).syscalls.length)
-  assert.deepEqual(counts, [1, 0, 0])
+  const isAllowed = (kernel: string): boolean =>
+    customSeccomp(profile, [], 'amd64', kernel).syscalls.some(({ names }) => names.includes('a'))
+  assert.deepEqual(['5.15', '6.1', '6.12'].map(isAllowed), [true, false, false])
+})
+
+test('a profile that refuses socketcall as unknown keeps a rule that differs from the default', () => {
+  const profile = JSON.stringify({
+    defaultAction: 'SCMP_ACT_ERRNO',
+    syscalls: [{ names: ['socketcall'], action: 'SCMP_ACT_ERRNO', errnoRet: 38 }],
+  })
+  const { defaultErrnoRet, syscalls } = customSeccomp(profile, [], 'amd64', '6.1')
+  assert.equal(defaultErrnoRet, 38)
+  assert.deepEqual(syscalls[0], { names: ['socketcall'], action: 'SCMP_ACT_ERRNO', errnoRet: 1 })
 })
 
 test('an invalid profile is refused', () => {
