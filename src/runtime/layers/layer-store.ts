@@ -39,6 +39,7 @@ import { RetryList } from '../../shared/base/retry-list.ts'
 import type { Readable } from 'node:stream'
 import { deleteTree } from '../tree/index.ts'
 import { computeChain, digestHex } from './chain.ts'
+import { inheritDirectories } from './implied-directories.ts'
 import { syncFilesystem } from './linux/syscalls.ts'
 import { mountPointsBelow, unmountOverlay } from './overlay-mount.ts'
 import { unpackLayer, type UnpackRequest, type UnpackResult } from './unpack.ts'
@@ -65,6 +66,10 @@ export interface UnpackOptions {
   readonly diffId: string
   /** Opens the archive. Called only when the layer does not exist yet. */
   readonly open: () => Readable
+  /** Limits how many archives are unpacked at the same time. */
+  readonly limit?: <T>(work: () => Promise<T>) => Promise<T>
+  /** Resolves when the layers below have their files. Called only if this layer needs them. */
+  readonly awaitLower?: () => Promise<unknown>
   readonly signal?: AbortSignal | undefined
 }
 
@@ -225,12 +230,12 @@ export class LayerStore {
   }
 
   /** Returns the layer and unpacks it if necessary. Calls for the same layer run one after the other. */
-  async unpack({ parent, diffId, open, signal }: UnpackOptions): Promise<Layer> {
+  async unpack({ parent, diffId, open, limit = (work) => work(), awaitLower, signal }: UnpackOptions): Promise<Layer> {
     const chainId = computeChain(parent, diffId)
+    const prepare = () => this.prepare(open, { diffId, signal })
     return await this.#unpacking.run(
       chainId,
-      async () =>
-        this.#layers.get(chainId) ?? (await this.add(await this.prepare(open, { diffId, signal }), parent, diffId)),
+      async () => this.#layers.get(chainId) ?? (await this.add(await limit(prepare), parent, diffId, awaitLower)),
     )
   }
 
@@ -250,15 +255,36 @@ export class LayerStore {
   }
 
   /** Makes a prepared layer visible. The caller has verified its digest and protects it from deletion. */
-  async add({ directory, size }: PreparedLayer, parent: string, diffId: string): Promise<Layer> {
+  async add(
+    prepared: PreparedLayer,
+    parent: string,
+    diffId: string,
+    awaitLower?: UnpackOptions['awaitLower'],
+  ): Promise<Layer> {
+    const { directory, size } = prepared
     const chainId = computeChain(parent, diffId)
     try {
+      await this.inherit(prepared, parent, awaitLower)
       // Another call may be adding the same layer.
       return await this.#registering.run(chainId, () => this.#register(directory, { chainId, diffId, parent, size }))
     } catch (error) {
       await deleteTree(directory)
       throw error
     }
+  }
+
+  /** Completes a prepared layer with what it takes from the layers below. @throws as `need`; the system's error */
+  async inherit(
+    { directory, impliedDirectories }: PreparedLayer,
+    parent: string,
+    awaitLower?: UnpackOptions['awaitLower'],
+  ): Promise<void> {
+    if (parent === '' || impliedDirectories.length === 0) return
+    await awaitLower?.()
+    const lowerDirectories: string[] = []
+    for (let lower = parent; lower !== ''; lower = this.need(lower).parent)
+      lowerDirectories.push(this.diffDirectory(lower))
+    await inheritDirectories(join(directory, 'diff'), impliedDirectories, lowerDirectories)
   }
 
   /**

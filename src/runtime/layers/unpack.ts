@@ -4,6 +4,7 @@ import type { Readable } from 'node:stream'
 import { invalidArgument } from '../../shared/base/errors.ts'
 import { extract } from './extract.ts'
 import type { TarHeader } from '../../shared/tar/parser.ts'
+import { DirectoryScan } from './implied-directories.ts'
 import { applyWhiteouts, parseWhiteout, type Whiteout } from './whiteouts.ts'
 import { TAR_ATTRIBUTE_OPTIONS } from '../tree/index.ts'
 
@@ -23,6 +24,8 @@ export interface UnpackResult {
   readonly isEmpty: boolean
   /** Size of the content of all files in bytes, as Docker counts a layer's size. */
   readonly size: number
+  /** The directories without an entry in the archive. See `inheritDirectories`. */
+  readonly impliedDirectories: readonly string[]
 }
 
 /**
@@ -65,16 +68,19 @@ export async function unpackLayer(request: UnpackRequest): Promise<UnpackResult>
   const diffId = `sha256:${hash.digest('hex')}`
   if (request.diffId !== undefined && request.diffId !== diffId) throw wrongDiffId(request.diffId, diffId)
   await applyWhiteouts(request.directory, scan.whiteouts, request.signal)
-  return { isEmpty: scan.isEmpty, size: scan.size }
+  return { isEmpty: scan.isEmpty, size: scan.size, impliedDirectories: scan.directories.listImplied() }
 }
 
 class LayerScan {
   readonly whiteouts: Whiteout[] = []
+  readonly directories = new DirectoryScan()
   size = 0
   isEmpty = true
   #characters = 0
 
-  take({ path, type, size }: TarHeader): void {
+  take(header: TarHeader): void {
+    const { path, type, size } = header
+    this.directories.take(header)
     this.isEmpty = false
     const whiteout = parseWhiteout(path)
     if (whiteout === undefined) {

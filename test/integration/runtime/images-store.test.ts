@@ -28,6 +28,7 @@ import {
   importBusybox,
   lines,
   openStore,
+  startRegistry,
   type Store,
   type ScratchArea,
 } from './images-fixture.ts'
@@ -432,6 +433,38 @@ describe('root filesystems', () => {
     assert.ok(statSync(join(directory, 'diff/bin/busybox')).size > 0)
     assert.equal(reopened.images.resolve('root:1').id, id)
   })
+})
+
+test('a directory without an entry in its layer keeps the owner and mode from below', async (t) => {
+  const place = createScratchArea()
+  t.after(() => place.leave())
+  const script = `cd "$0"; mkdir -p lower/{tmp,home/app,named,gone} middle upper/{tmp,home/app/new,named,gone}
+    chmod 1777 lower/{tmp,named,gone}; chown 1000:1001 lower/home/app; chmod 750 lower/home/app
+    head -c 20M /dev/urandom >lower/large
+    touch middle/.wh.gone upper/{tmp,home/app/new,named,gone}/file
+    tar -C lower -cf lower.tar .; tar -C middle -cf middle.tar .wh.gone
+    tar -C upper -cf upper.tar --no-recursion {tmp,home/app/new,named,gone}/file named`
+  execFileSync('bash', ['-ec', `umask 022; ${script}`, place.directory])
+  const layers = ['lower', 'middle', 'upper'].map((name) => join(place.directory, `${name}.tar`))
+  const name = `${(await startRegistry(place)).host}/implied:1`
+  const [loader, puller] = [await openStore(place, 'loader'), await openStore(place, 'puller')]
+  await loader.images.load(createReadStream(dockerArchive(place, 'implied', layers, [name])), {
+    progress: lines().sink,
+  })
+  await loader.images.push(name, { progress: lines().sink })
+  // A pull unpacks the small layers before the large one below them.
+  await puller.images.pull(name, { progress: lines().sink })
+  for (const { images, snapshots } of [loader, puller]) {
+    const rootfs = await snapshots.prepareRootfs('c1', images.resolve(name).id)
+    snapshots.mountRootfs(rootfs)
+    const paths = ['tmp', 'home/app', 'home/app/new', 'named', 'gone']
+    assert.equal(
+      execFileSync('stat', ['--printf', '%a %u:%g, ', ...paths], { cwd: rootfs.merged, encoding: 'utf8' }),
+      '1777 0:0, 750 1000:1001, 755 0:0, 755 0:0, 755 0:0, ',
+    )
+    await snapshots.remove('c1')
+    assert.deepEqual((await images.check(t.signal)).Findings, [])
+  }
 })
 
 test('an image whose layer cannot be unpacked again on a full disk stays, and is repaired when there is room', async () => {
