@@ -2954,6 +2954,24 @@ paths:
                     type: string
         default:
           $ref: "#/components/responses/Error"
+  /system/probe/programs:
+    post:
+      operationId: postSystemProbePrograms
+      tags:
+        - system
+      description: Lets the host's programs copy, back up, restore, decompress and check out a few bytes in their sandboxes.
+      x-role: admin
+      responses:
+        "200":
+          description: Success.
+          content:
+            application/json:
+              schema:
+                type: array
+                items:
+                  $ref: "#/components/schemas/ProgramJob"
+        default:
+          $ref: "#/components/responses/Error"
   /system/support-bundle:
     post:
       operationId: postSystemSupportBundle
@@ -5877,6 +5895,22 @@ components:
         - Type
         - ID
         - Name
+    ProgramJob:
+      type: object
+      properties:
+        Name:
+          type: string
+          enum:
+            - copy
+            - backup
+            - decompression
+            - checkout
+        Error:
+          description: Missing after a success.
+          type: string
+      required:
+        - Name
+      description: A job whose programs are installed.
     ProjectTraits:
       type: object
       properties:

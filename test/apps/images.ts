@@ -28,6 +28,7 @@ export type AppImage =
   | 'rabbitmq'
   | 'prometheus'
   | 'node-exporter'
+  | 'rsync-next'
   | 'sshd'
   | 'keepalived'
   | 'postgres-tools'

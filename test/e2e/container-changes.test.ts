@@ -77,6 +77,20 @@ test('system check starts a container and leaves nothing behind, or says why it 
   assert.equal(await m1.docker('ps', '--all', '--quiet'), '')
 })
 
+test("system check finds a host's program that has a version, but fails at its job", async () => {
+  const check = () =>
+    m1.host.run(['sh', '-c', `${PRODUCT}/bin/essaim --host unix://${m1.socket} system check; echo "status $?"`])
+  const sound = await check()
+  for (const job of ['copy', 'backup', 'layers', 'checkout']) assert.match(sound, new RegExp(`test ${job}.*has run`))
+  const script = `printf '#!/bin/sh\\n[ "$1" = --version ] || { echo broken >&2; exit 23; }' >$0; chmod 755 $0`
+  const fake = `${m1.host.stateDir}/rsync`
+  await m1.host.run(['sh', '-c', `${script}; mount --bind $0 /usr/bin/rsync`, fake])
+  const broken = await check()
+  await m1.host.run(['umount', '/usr/bin/rsync'])
+  assert.match(broken, /MISSING.*test copy.*rsync failed: broken[^]*status 1/)
+  assert.equal(await m1.host.run(['ls', `${m1.dataRoot}/probes`]), '')
+})
+
 test('a commit succeeds if its container ends meanwhile', async () => {
   await start('source')
   await m1.docker('exec', 'source', 'sh', '-c', 'busybox head -c 40000000 /dev/urandom >/large')

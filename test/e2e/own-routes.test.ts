@@ -240,6 +240,7 @@ testRoutes('machines', async () => {
   await client.call('GET /nodes/{id}/forecast', { params: { id: 'm1' }, query: { event: 'drain' } })
   await client.call('POST /swarm/probe', { body: { Address: manager.address, Ports: ['2377/tcp', '1/tcp'] } })
   await client.call('POST /system/probe')
+  await client.call('POST /system/probe/programs')
   await client.call('POST /images/check')
   await (await client.download('POST /system/support-bundle')).toArray()
   await (await client.download('GET /migration/programs')).toArray()

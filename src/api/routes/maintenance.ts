@@ -11,6 +11,7 @@ import {
   type MaintenanceStatus,
 } from '../../shared/api-types/maintenance.ts'
 import type { MemberState, PackageFile, ProbeReply, RebootReply } from '../../shared/api-types/maintenance.ts'
+import type { ProgramJob } from '../../shared/api-types/routes/maintenance.ts'
 import {
   explainError,
   conflict,
@@ -38,6 +39,7 @@ export interface MaintenanceRouteDeps {
   /** Rejects with the reason if this node cannot start a container. */
   probeStart(): Promise<void>
   userNamespaceProblem(): string
+  probePrograms(): Promise<ProgramJob[]>
 }
 
 const DEFAULT_TIMEOUT_MS = 5 * 60_000
@@ -66,6 +68,7 @@ export function maintenanceRoutes(deps: MaintenanceRouteDeps): readonly ApiRoute
         (error: unknown) => ({ Error: explainError(error) }),
       ),
     ),
+    ownRoute('POST /system/probe/programs', () => deps.probePrograms()),
     ownRoute('POST /swarm/packages', (ctx) => upload(ctx, deps)),
     ownRoute('GET /swarm/packages/{architecture}', (ctx) => download(ctx, deps)),
   ]

@@ -1,5 +1,7 @@
-/** The part of `essaim system check` that needs the daemon: it really starts a container. */
+/** The part of `essaim system check` that needs the daemon: it really starts a container, and runs the host's programs. */
 import type { Finding } from '../../machines/preflight/index.ts'
+import type { ProgramJob } from '../../shared/api-types/routes/maintenance.ts'
+import { hasClass, messageOf } from '../../shared/base/errors.ts'
 import type { Cli } from '../command.ts'
 
 /** Longer than the daemon's own limit. systemd accepts the connection even for a daemon that never starts. */
@@ -7,6 +9,14 @@ const TIMEOUT_MS = 90_000
 const INFO_TIMEOUT_MS = 5_000
 const READ_LOGS = 'see "journalctl -u essaimd" and "dmesg"'
 const ABOUT = { name: 'test container', purpose: 'unpacking an image, and running it with a network' }
+/** A node whose data cannot be copied or backed up is unfit, because nothing else would show that until it matters. */
+const JOBS: Readonly<Record<ProgramJob['Name'], Pick<Finding, 'name' | 'purpose' | 'verdict'>>> = {
+  copy: { name: 'test copy', purpose: 'copying and moving volumes with rsync', verdict: 'unfit' },
+  backup: { name: 'test backup', purpose: 'backups and restores with restic and rclone', verdict: 'unfit' },
+  decompression: { name: 'test layers', purpose: 'layers compressed with xz, zstd or bzip2', verdict: 'limited' },
+  checkout: { name: 'test checkout', purpose: 'stacks and builds from git', verdict: 'limited' },
+}
+const CHANGE_VERSION = "if the system was upgraded, upgrade Essaim too, or return to the program's earlier version"
 
 /**
  * Returns no finding unless an essaimd with this probe responds on this machine: the checks also run before the
@@ -24,7 +34,27 @@ export async function checkContainers(cli: Cli): Promise<readonly Finding[]> {
     ]
   if (reply === undefined) return []
   if (reply.Error !== undefined) return [{ ...ABOUT, verdict: 'unfit', detail: reply.Error, remedy: READ_LOGS }]
-  return [{ ...ABOUT, verdict: 'fit', detail: 'has run', remedy: '' }, ...assessNamespaces(reply.UserNamespaceProblem)]
+  return [
+    { ...ABOUT, verdict: 'fit', detail: 'has run', remedy: '' },
+    ...assessNamespaces(reply.UserNamespaceProblem),
+    ...(await checkPrograms(cli)),
+  ]
+}
+
+async function checkPrograms(cli: Cli): Promise<readonly Finding[]> {
+  const signal = AbortSignal.any([cli.signal, AbortSignal.timeout(TIMEOUT_MS)])
+  try {
+    return (await cli.client().call('POST /system/probe/programs', { signal })).map(({ Name, Error }) =>
+      Error === undefined
+        ? { ...JOBS[Name], verdict: 'fit', detail: 'has run', remedy: '' }
+        : { ...JOBS[Name], detail: Error.split('\n')[0] ?? '', remedy: CHANGE_VERSION },
+    )
+  } catch (error) {
+    // The daemon of the previous release lacks this route.
+    if (hasClass(error, 'not-found')) return []
+    const detail = `could not be checked: ${messageOf(error)}`
+    return [{ ...JOBS.backup, verdict: 'limited', detail, remedy: READ_LOGS }]
+  }
 }
 
 /** @param problem what the daemon has found at its start */

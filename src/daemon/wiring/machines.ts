@@ -1,9 +1,11 @@
 /** Connects src/machines to the daemon. Its code is loaded when the node first takes part in an upgrade or a reboot. */
+import { join } from 'node:path'
 import { maintenanceRoutes } from '../../api/routes/maintenance.ts'
 import type { ControlClient } from '../../api/control-client.ts'
 import { isOpen } from '../../shared/api-types/maintenance.ts'
 import { bestEffort } from '../../shared/base/best-effort.ts'
 import { ignoreFailedRequest, unavailable } from '../../shared/base/errors.ts'
+import { Workspace } from '../../data/backup/workspace.ts'
 import type { ContainerEngine } from '../../engine/index.ts'
 import type { HttpProxy } from '../../ingress/index.ts'
 import type { ThisMachine } from '../../machines/index.ts'
@@ -30,7 +32,7 @@ const IDLE_PERIOD_MS = 30_000
 const accept = (context: StreamContext) => context.accept().setMaxListeners(20)
 
 export function createMachinesPart(
-  { clock, logger, faults }: Basics,
+  { clock, configuration, logger, faults }: Basics,
   { control, peers, swarm, proxy, engine, probeStart }: MachineNeeds,
 ): NodePart {
   const stopping = new AbortController()
@@ -44,6 +46,7 @@ export function createMachinesPart(
     proxyProblem: async () => (await proxy.report()).Problem,
   }
   const machine = new Lazy<ThisMachine>(() => code().then(({ ThisMachine }) => new ThisMachine(own))).load
+  const workspace = new Workspace(join(configuration.dataRoot, 'probes'))
   const nodeId = (): string => swarm.identity()?.nodeId ?? ''
   const leaderId = (): string => swarm.status().managerState?.leaderNodeId ?? ''
   const failed = 'cannot continue the upgrade or reboot'
@@ -69,7 +72,10 @@ export function createMachinesPart(
   )
   peers.onStream('machine.package', async (_, context) => (await machine()).sendInstalled(() => accept(context)))
   return {
-    start: () => loop.start(),
+    start() {
+      workspace.clean()
+      loop.start()
+    },
     async stop() {
       stopping.abort(unavailable('daemon-stopping', 'essaimd is stopping'))
       await loop.stop()
@@ -79,6 +85,7 @@ export function createMachinesPart(
       peers,
       nodeId,
       probeStart,
+      probePrograms: async () => (await import('../status/program-jobs.ts')).runProgramJobs(workspace),
       userNamespaceProblem: () => engine.userNamespaceProblem(),
       wake: () => void bestEffort('wake the leader', () => peers.call(leaderId(), 'machine.wake', {})),
       receive: async (source) => (await machine()).receive(source),

@@ -74,8 +74,8 @@ export interface SandboxSpec {
   /** Gives the program the host's network, name servers and certificate authorities. */
   readonly network?: boolean
   /**
-   * Mounts a read-only /proc for a program that runs as the host's root. The program then runs as PID 1, and should not
-   * start other processes.
+   * Mounts a read-only /proc for a program that runs as the host's root. The program then runs as PID 1, so its
+   * children are killed when it exits.
    */
   readonly proc?: boolean
   /** Each process may use the memory that the node can spare at the start, within these bounds. See memory.ts. */

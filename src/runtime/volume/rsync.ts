@@ -7,7 +7,15 @@ import { once } from 'node:events'
 import { statfs } from 'node:fs/promises'
 import type { Duplex } from 'node:stream'
 import { hasCode, invalidArgument, resourceExhausted } from '../../shared/base/errors.ts'
-import { READ_FILES, runConfined, withSysAdmin, WRITE_FILES, type FilePrivileges } from '../confined/index.ts'
+import {
+  READ_FILES,
+  runConfined,
+  withSysAdmin,
+  WRITE_FILES,
+  type ConfinedProgram,
+  type ConfinedRequest,
+  type FilePrivileges,
+} from '../confined/index.ts'
 import { readEntries, removeEntry, sealTree } from '../tree/index.ts'
 
 const OPTIONS = [
@@ -54,6 +62,12 @@ export interface PassOptions {
   readonly signal: AbortSignal
 }
 
+/**
+ * rsync reaches ACLs and attributes relative to open directories. Before Linux 6.13 that works only through
+ * /proc/self/fd, and the sandbox's filter hides the newer calls, so that all kernels behave the same.
+ */
+const runWithProc = (request: ConfinedRequest): ConfinedProgram => runConfined({ ...request, proc: true })
+
 const withPrivilege = (privileges: FilePrivileges, { privileged }: Omit<PassOptions, 'live'>): FilePrivileges =>
   privileged === true ? withSysAdmin(privileges) : privileges
 
@@ -74,7 +88,7 @@ export async function copyDirectory(
       { source: target, target: '/volume', writable: true },
     ]
     const privileges = withPrivilege(WRITE_FILES, options)
-    const program = runConfined({ command, mounts, privileges, tolerated, signal: options.signal })
+    const program = runWithProc({ command, mounts, privileges, tolerated, signal: options.signal })
     program.stdout.resume()
     await program.ended
   }
@@ -111,7 +125,7 @@ export async function hasSameFiles(
   signal: AbortSignal,
   ignored: readonly string[] = [],
 ): Promise<boolean> {
-  const rsync = runConfined({
+  const rsync = runWithProc({
     command: ['rsync', ...COMPARING_OPTIONS, '--from0', '--exclude-from=-', '/left/', '/right/'],
     mounts: [
       { source: left, target: '/left' },
@@ -138,7 +152,7 @@ export async function receiveDirectory(
   directory: string,
   options: PassOptions & { progress(copiedBytes: number): void },
 ): Promise<void> {
-  const rsync = runConfined({
+  const rsync = runWithProc({
     command: [
       'rsync',
       ...OPTIONS,
@@ -184,7 +198,7 @@ export async function sendDirectory(
 ): Promise<void> {
   const flags = SENDER_FLAGS.exec(await readLine(connection, options.signal))?.[1]
   if (flags === undefined) throw invalidArgument('bad-request', 'the receiver of a volume did not start rsync')
-  const rsync = runConfined({
+  const rsync = runWithProc({
     command: ['rsync', '--server', '--sender', flags, ...SENDER_OPTIONS, ...CONNECTION_OPTIONS, '.', '/volume/'],
     mounts: [{ source: directory, target: '/volume' }],
     privileges: withPrivilege(READ_FILES, options),

@@ -70,6 +70,14 @@ export const ProbeReply = z.object({
 })
 export type ProbeReply = Infer<typeof ProbeReply>
 
+/** A job whose programs are installed. */
+export const ProgramJob = z.object({
+  Name: z.enum(['copy', 'backup', 'decompression', 'checkout']),
+  /** Missing after a success. */
+  Error: z.optional(TEXT),
+})
+export type ProgramJob = Infer<typeof ProgramJob>
+
 export const MAINTENANCE_ROUTES = {
   /** Returns the current or last upgrade or reboot. */
   'GET /swarm/maintenance': { role: 'admin', reply: MaintenanceStatus },
@@ -147,6 +155,8 @@ export const MAINTENANCE_ROUTES = {
       UserNamespaceProblem: z.optional(z.string()),
     }),
   },
+  /** Lets the host's programs copy, back up, restore, decompress and check out a few bytes in their sandboxes. */
+  'POST /system/probe/programs': { role: 'admin', reply: z.array(ProgramJob) },
   /** Returns the programs of this node from which `essaim migrate` makes the image of its helpers. */
   'GET /migration/programs': { role: 'admin', download: 'application/gzip' },
 } satisfies RouteTable
