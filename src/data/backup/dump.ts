@@ -7,14 +7,16 @@ import { finished } from 'node:stream/promises'
 import type { DumpReader } from '../../../proto/gen/backup.ts'
 import type { Task } from '../../../proto/gen/objects.ts'
 import { parseRegistryAuth } from '../../shared/api-types/registry-auth.ts'
-import { sleep, type Clock } from '../../shared/base/clock.ts'
+import type { Clock } from '../../shared/base/clock.ts'
 import { failedPrecondition } from '../../shared/base/errors.ts'
 import type { ContainerEngine, CreateOptions } from '../../engine/index.ts'
 import type { ImageService } from '../../runtime/image/index.ts'
 import { copyDirectory, usedSpace } from '../../runtime/volume/index.ts'
+import { findServiceDatabase } from '../../shared/service-spec/databases.ts'
 import { templateContext } from '../../shared/service-spec/templates.ts'
 import { containerRequest, containerSpec, imagesOf, memoryFiles, userNamespaceOf } from '../../worker/index.ts'
 import { startCommand } from './command.ts'
+import { untilInitialised } from './readiness.ts'
 import { withoutNetwork } from './sandbox.ts'
 import { SilenceLimit } from './silence.ts'
 
@@ -26,7 +28,6 @@ export interface DumpComponents {
   makeRoom?(directory: string, bytes: number, purpose?: 'test copy'): Promise<void>
 }
 
-const HEALTH_POLL_MS = 250
 /** The stop timeout. A database may need this long to flush its data to disk. */
 const STOP_SECONDS = 600
 
@@ -93,7 +94,7 @@ export async function restoreDump(
   const { id } = await engine.create(isolate(await describeContainer(components, reader, signal), reader))
   try {
     await engine.startContainer(id)
-    await untilHealthy(components, id, signal)
+    await untilInitialised(components, id, findServiceDatabase(reader.task?.spec)?.database, signal)
     await withDump((dump) => feedDump(engine, { containerId: id, command: reader.command }, dump, signal))
     await engine.stopContainer(id, { timeoutSeconds: STOP_SECONDS })
     const { Mounts } = await engine.inspect(id)
@@ -147,23 +148,4 @@ function isolate({ request, ...rest }: CreateOptions, { mountTarget }: DumpReade
     return { Type: 'volume', Target: mount.Target ?? '', VolumeOptions: { NoCopy } } as const
   })
   return { ...rest, request: { ...request, HostConfig: { ...request.HostConfig, Mounts: mounts } } }
-}
-
-/**
- * Waits until a container is healthy. A running container without a health check counts as healthy.
- *
- * @throws failed-precondition `restore-failed` if the container exits or becomes unhealthy
- */
-export async function untilHealthy(
-  { clock, engine }: Pick<DumpComponents, 'clock' | 'engine'>,
-  id: string,
-  signal: AbortSignal,
-): Promise<void> {
-  for (;;) {
-    const { Running, Health, ExitCode } = (await engine.inspectBriefly(id)).State
-    const problem = Running ? Health?.Status === 'unhealthy' && 'is unhealthy' : `exited with code ${ExitCode}`
-    if (problem) throw failedPrecondition('restore-failed', `the service ${problem} in its temporary container`)
-    if (Health?.Status !== 'starting') return
-    await sleep(clock, HEALTH_POLL_MS, signal)
-  }
 }

@@ -4,9 +4,7 @@ import { join, posix } from 'node:path'
 import { finished } from 'node:stream/promises'
 import { RestoreTestPlan, type DumpReader, type TestedService } from '../../../proto/gen/backup.ts'
 import type { Task, TaskSpec } from '../../../proto/gen/objects.ts'
-import { sleep } from '../../shared/base/clock.ts'
 import { EssaimError, failedPrecondition, messageOf, resourceExhausted } from '../../shared/base/errors.ts'
-import { listTcpListeners } from '../../shared/base/tcp-listeners.ts'
 import type { RestoreTestReply, RestoreTestRequest } from '../../shared/peer/calls/backup.ts'
 import type { PeerContext } from '../../shared/peer/index.ts'
 import { freeMemory } from '../../runtime/container/index.ts'
@@ -14,9 +12,9 @@ import { walk } from '../../runtime/tree/index.ts'
 import { claimSpace } from '../../runtime/volume/index.ts'
 import { DATABASES, type Database } from '../../shared/service-spec/databases.ts'
 import { containerSpec } from '../../worker/index.ts'
-import { tryCommand } from './command.ts'
-import { describeContainer, feedDump, untilHealthy } from './dump.ts'
+import { describeContainer, feedDump } from './dump.ts'
 import { openRestic, type BackupNodeComponents } from './node.ts'
+import { untilInitialised, untilSteady } from './readiness.ts'
 import { toSandboxSpec } from './sandbox.ts'
 import { SilenceLimit } from './silence.ts'
 
@@ -38,9 +36,6 @@ const MIB = 1 << 20
 const LEAST_MEMORY_BYTES = 256 * MIB
 /** The memory that a test leaves free for the node's services. */
 const MEMORY_RESERVE_BYTES = 128 * MIB
-const POLL_MS = 1_000
-/** Several consecutive polls must succeed, because a server may start listening before it finds its files unusable. */
-const STEADY_POLLS = 3
 const LOG_LINES = 4
 
 /**
@@ -183,8 +178,8 @@ async function runService(scene: Scene, service: TestedService, dumped: TestedVo
     await engine.startContainer(id)
     awaitsService = true
     silence.start('the service has not become healthy')
-    await untilHealthy(components, id, signal)
     if (dumped) {
+      await untilInitialised(components, id, findDatabase(service), signal)
       awaitsService = false
       const restic = openRestic(components, dumped.permit, { ...context, signal })
       const onProgress = (): void => silence.start('the restore command has neither read its input nor ended')
@@ -207,29 +202,6 @@ async function runService(scene: Scene, service: TestedService, dumped: TestedVo
   } finally {
     await engine.remove(id, { force: true, volumes: true })
   }
-}
-
-/**
- * Waits until the service is healthy in several consecutive polls. A database must also accept connections.
- *
- * @throws failed-precondition `restore-failed`
- */
-export async function untilSteady(
-  components: Pick<BackupNodeComponents, 'clock' | 'engine'>,
-  id: string,
-  database: Database | undefined,
-  signal: AbortSignal,
-): Promise<void> {
-  const { clock, engine } = components
-  for (let polls = 0; polls < STEADY_POLLS;) {
-    await sleep(clock, POLL_MS, signal)
-    await untilHealthy(components, id, signal)
-    const listens = !database || (await listTcpListeners((await engine.inspectBriefly(id)).State.Pid)).length > 0
-    const isLoading =
-      listens && database?.isLoading && (await tryCommand(engine, id, database.isLoading, signal)) !== undefined
-    polls = listens && !isLoading ? polls + 1 : 0
-  }
-  await untilHealthy(components, id, signal)
 }
 
 /** Returns an error that includes the last lines of the service's log. */

@@ -100,30 +100,38 @@ async function checkDatabase(components: GuardComponents, start: Start, signal: 
   if (found?.source === earlier.source && hasChangedDisk && !earlier.mayLeave)
     throw failedPrecondition('database-missing', formatOtherCopy(task, earlier))
   const files = (found ?? earlier).version
-  const program = await findOtherVersion(components, task, files, signal)
-  if (program === undefined) {
-    if (found !== undefined) return
-    throw failedPrecondition('database-missing', formatMissingDatabase(task, earlier, server.paths))
-  }
-  if (task.serviceAnnotations?.labels[SELF_UPGRADE_LABEL] !== 'true')
-    throw failedPrecondition('database-version', formatOtherVersion({ ...(found ?? earlier), program }))
-  // An image that upgrades the files itself may also move them, so only require the same volume.
+  const versions = await findVersions(components, task, files, signal)
+  const [program = files] = versions
+  const canOpen = versions.length === 0 || versions.includes(files)
+  if (found !== undefined && canOpen) return
+  // An image that upgrades the files itself may also move them, so only require the same volume. It may contain the old
+  // server too.
   const keepsSource = server.paths.some((path) => locateDirectory(task.spec, path)?.mount.source === earlier.source)
-  if (found === undefined && !keepsSource)
+  const needsUpgrade = !canOpen || (Number(program) > Number(files) && keepsSource)
+  if (needsUpgrade && task.serviceAnnotations?.labels[SELF_UPGRADE_LABEL] !== 'true')
+    throw failedPrecondition('database-version', formatOtherVersion({ ...(found ?? earlier), program }))
+  if (found === undefined && !(needsUpgrade && keepsSource))
     throw failedPrecondition('database-missing', formatMissingDatabase(task, earlier, server.paths))
 }
 
 /**
- * Returns the major version of PostgreSQL in the task's image, if the image cannot open files of the version `files`.
- * Returns undefined if it can, or if either version is unknown.
+ * Returns the major versions of PostgreSQL in the task's image, with its default first. Returns none if they, or the
+ * version of the `files`, are unknown.
  */
-async function findOtherVersion(components: GuardComponents, task: Task, files: string, signal: AbortSignal) {
-  if (files === '') return undefined
+async function findVersions(
+  components: GuardComponents,
+  task: Task,
+  files: string,
+  signal: AbortSignal,
+): Promise<readonly string[]> {
+  if (files === '') return []
   const { Image, Config } = await components.engine.inspect(containerName(task))
+  const declared = Config.Env.flatMap((entry) => /^PG_MAJOR=([\d.]+)$/.exec(entry)?.[1] ?? [])
   // The official images declare their version, so an ordinary restart needs no temporary container.
-  if (Config.Env.includes(`PG_MAJOR=${files}`)) return undefined
+  if (declared.includes(files)) return declared
   const versions = await listServerVersions(components, { image: Image, userNamespace: userNamespaceOf(task) }, signal)
-  return versions.includes(files) ? undefined : versions[0]
+  // A hardened image may have no shell.
+  return versions.length > 0 ? versions : declared
 }
 
 function withReports(controller: TaskController, task: Task, components: GuardComponents): TaskController {

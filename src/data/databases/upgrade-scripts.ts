@@ -5,7 +5,7 @@
  * `SHARED_DIRECTORY`, which holds the servers' sockets. A script's arguments are the server options from the service's
  * spec.
  *
- * The scripts need only a POSIX shell, tar and PostgreSQL's own programs, so they also run in Alpine images.
+ * The scripts need only a POSIX shell, coreutils and PostgreSQL's own programs. Hardened images have no tar, grep or sed.
  */
 export const SHARED_DIRECTORY = '/essaim-upgrade'
 /** The old server's script creates this file in the shared directory once the server accepts connections. */
@@ -62,8 +62,10 @@ for name in *; do
     *) cp -a "./$name" $shared/settings ;;
   esac
 done
-# The new image may have another user. An archive keeps the modes, and is readable for it.
-(cd $shared/settings && tar -cf ../settings.tar ./*)
+# The new image may have another user.
+chmod -R a+rX $shared/settings
+# Bitnami's images generate their settings at each start, in another directory.
+[ -e postgresql.conf ] || touch postgresql.conf
 
 # The variables of the service may no longer name the user who has created the database.
 echo "COPY (SELECT rolname FROM pg_authid WHERE oid = 10) TO '$shared/superuser'" |
@@ -140,8 +142,27 @@ ctype=$(template datctype)
 checksums=$(query "SELECT '--data-checksums' WHERE current_setting('data_checksums') = 'on'")
 eval initdb "$(printenv POSTGRES_INITDB_ARGS)" $checksums --no-sync --auth=trust \
   '--username="$PGUSER" --encoding="$encoding" --lc-collate="$collate" --lc-ctype="$ctype"' >/dev/null
-tar -xpf $shared/settings.tar -C "$PGDATA"
+(umask 077 && cp -RPf $shared/settings/. "$PGDATA")
 serve $new "$@" -c max_wal_size=256MB
+
+query 'SELECT datname FROM pg_database WHERE datallowconn ORDER BY 1' >$shared/databases
+# in_databases PORT: runs the SQL from the input in each database.
+in_databases() {
+  { echo 'SET search_path = pg_catalog;'; cat; } >$shared/query.sql
+  while IFS= read -r name; do
+    PGDATABASE=$name sql --port $1 --set rehearsal=$rehearsal --file $shared/query.sql
+  done <$shared/databases
+}
+
+# A dump installs the default version of each extension. TimescaleDB's catalog is in the dump, and fits only its own.
+offered=$(sql --port $new --dbname template1 \
+  --command "SELECT default_version FROM pg_available_extensions WHERE name = 'timescaledb'")
+used=$(echo "SELECT extversion FROM pg_extension WHERE extname = 'timescaledb'" | in_databases $old)
+for version in $used; do
+  [ -z "$offered" ] || [ "$version" = "$offered" ] ||
+    fail "the new image has TimescaleDB $offered, and a database has $version;" \
+      'first give both images the same version, and run ALTER EXTENSION timescaledb UPDATE in each database'
+done
 
 # Only with --clean does the dump have the settings of the database "postgres". But the new server has nothing to
 # drop, and has its superuser already.
@@ -152,18 +173,11 @@ skip_preamble() {
   done
   cat
 }
+# The option is what timescaledb_pre_restore() sets. It has no effect without that extension.
 { pg_dumpall --port $old --clean $scope 2>$shared/dump.log && touch $shared/dumped; } |
-  skip_preamble | sql --port $new --dbname postgres >/dev/null
+  skip_preamble | (PGOPTIONS="$PGOPTIONS -c timescaledb.restoring=on" && sql --port $new --dbname postgres) >/dev/null
 [ -e $shared/dumped ] || fail "$(cat $shared/dump.log)"
 
-query 'SELECT datname FROM pg_database WHERE datallowconn ORDER BY 1' >$shared/databases
-# in_databases PORT: runs the SQL from the input in each database.
-in_databases() {
-  { echo 'SET search_path = pg_catalog;'; cat; } >$shared/query.sql
-  while IFS= read -r name; do
-    PGDATABASE=$name sql --port $1 --set rehearsal=$rehearsal --file $shared/query.sql
-  done <$shared/databases
-}
 describe() {
   sql --port $1 --dbname template1 <<'SQL'
 ${DESCRIBE_SERVER}
@@ -172,9 +186,11 @@ SQL
 ${DESCRIBE_DATABASE}
 SQL
 }
-describe $old >$shared/expected
-describe $new >$shared/found
-missing=$(grep -avxFf $shared/found $shared/expected) || [ $? = 1 ]
+for port in $old $new; do
+  describe $port >$shared/$port.description
+  LC_ALL=C sort -u -o $shared/$port.description $shared/$port.description
+done
+missing=$(LC_ALL=C comm -23 $shared/$old.description $shared/$new.description)
 [ -z "$missing" ] || fail "the new server lacks: $(echo "$missing" | head -n 3)"
 
 for port in $old $new; do
@@ -198,6 +214,15 @@ $rehearsal || vacuumdb --port $new --all --analyze-only --quiet
 kill -INT $server
 wait $server
 `
+
+/**
+ * Returns a command that runs the words after it. If the settings file is missing, it runs them through the image's
+ * entrypoint, because images such as Immich's write that file there. Other entrypoints are avoided, because some start
+ * the server whatever their arguments are.
+ */
+export function withSettingsFile(path: string, entrypoint: readonly string[]): readonly string[] {
+  return ['sh', '-c', `[ ! -e "$0" ] || shift ${entrypoint.length}; exec "$@"`, path, ...entrypoint]
+}
 
 /**
  * Makes the user `postgres` the owner of the data directory, as the official entrypoint does, and then runs the

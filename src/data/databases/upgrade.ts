@@ -13,11 +13,20 @@ import { failedPrecondition, hasCode, ignoreErrno } from '../../shared/base/erro
 import { locateDirectory } from '../../shared/service-spec/data-mounts.ts'
 import type { VolumeJob, VolumeOperator } from '../../worker/volumes/contract.ts'
 import { copyVolumes, toExpectedVolume, type CaptureComponents } from '../backup/capture.ts'
-import { describeContainer, untilHealthy, type DumpComponents } from '../backup/dump.ts'
+import { describeContainer, type DumpComponents } from '../backup/dump.ts'
+import { untilHealthy } from '../backup/readiness.ts'
 import type { Workspace } from '../backup/workspace.ts'
 import { createTemporary, listServerVersions, readOutput } from './programs.ts'
 import { formatOtherVersion } from './refusals.ts'
-import { AS_SERVER_USER, FILL_NEW, READY_FILE, REHEARSAL_FILE, SERVE_OLD, SHARED_DIRECTORY } from './upgrade-scripts.ts'
+import {
+  AS_SERVER_USER,
+  withSettingsFile,
+  FILL_NEW,
+  READY_FILE,
+  REHEARSAL_FILE,
+  SERVE_OLD,
+  SHARED_DIRECTORY,
+} from './upgrade-scripts.ts'
 
 export interface UpgradeComponents extends DumpComponents, Pick<CaptureComponents, 'volumes'> {
   readonly disk: ClusterDisk
@@ -41,6 +50,9 @@ interface Server {
   readonly version: string
   /** The server's command-line options. */
   readonly args: readonly string[]
+  /** The service's entrypoint, and its user as in `Config.User`. */
+  readonly entrypoint: readonly string[]
+  readonly user: string
   /** The volume's mount point in the container. `path` is the data directory in the container. */
   readonly target: string
   readonly path: string
@@ -61,6 +73,8 @@ interface Scratch extends AsyncDisposable {
   readonly copy: string
   /** The directory that both containers mount at `SHARED_DIRECTORY`. */
   readonly shared: string
+  /** A directory that no container can write to. */
+  readonly own: string
 }
 
 const refuse = (why: string): Error => failedPrecondition('upgrade-failed', why)
@@ -129,17 +143,25 @@ async function describeServer(components: UpgradeComponents, reader: DumpReader,
   const { userNamespace } = container
   const [version] = await listServerVersions(components, { image: Image, userNamespace }, signal)
   const name = Config.Image.replace(/@.*/, '')
-  if (server?.kind !== 'postgres' || version === undefined) throw refuse(`${name} does not start PostgreSQL`)
-  const [path = ''] = server.paths
-  const place = locateDirectory(reader.task?.spec, path)
-  if (place?.mount.source !== volume.name || place.mount.volume?.subpath) {
-    const target = Object.keys(Config.Volumes ?? {}).find((declared) => path.startsWith(declared)) ?? path
-    throw refuse(`${name} keeps its files in ${path}; mount the whole volume ${volume.name} at ${target}`)
-  }
+  if (server?.kind !== 'postgres') throw refuse(`${name} does not start PostgreSQL`)
+  if (version === undefined) throw refuse(`${name} cannot run "sh -c 'postgres --version'"`)
+  // Without PGDATA, there are several usual paths. If only a settings file names the path, the node has found it.
+  const paths = [...server.paths, ...(volume.database?.isDeclared === false ? [volume.database.path] : [])]
+  const locate = (path: string) => locateDirectory(reader.task?.spec, path)
+  const findVolume = (path: string) => Object.keys(Config.Volumes ?? {}).find((target) => isWithin(path, target))
+  const path =
+    paths.find((each) => locate(each)?.mount.source === volume.name) ?? paths.find(findVolume) ?? paths[0] ?? ''
+  const place = locate(path)
+  if (place?.mount.source !== volume.name || place.mount.volume?.subpath)
+    throw refuse(
+      `${name} keeps its files in ${path}; mount the whole volume ${volume.name} at ${findVolume(path) ?? path}`,
+    )
   return {
     container,
     version,
     args: listOptions(Config.Cmd ?? []),
+    entrypoint: Config.Entrypoint ?? [],
+    user: Config.User,
     target: place.mount.target,
     path,
     directory: place.below,
@@ -197,7 +219,7 @@ async function createScratch({ workspace }: UpgradeComponents): Promise<Scratch>
   await mkdir(copy)
   await mkdir(shared)
   await chmod(shared, 0o777)
-  return Object.assign(cleanup.move(), { copy, shared })
+  return Object.assign(cleanup.move(), { copy, shared, own: path })
 }
 
 /** Runs a trial upgrade of the schema while the old server keeps running. This finds most problems without downtime. */
@@ -221,11 +243,12 @@ async function rehearse(components: UpgradeComponents, job: VolumeJob, upgrade: 
  * Dumps the old database into the staged volume. The old server runs on a copy, so no failure here can change the
  * original volume.
  */
-async function transfer(components: UpgradeComponents, job: VolumeJob, upgrade: Upgrade, { copy, shared }: Scratch) {
+async function transfer(components: UpgradeComponents, job: VolumeJob, upgrade: Upgrade, scratch: Scratch) {
   const { engine } = components
+  const { copy, shared } = scratch
   const { staged, signal } = job
   await prepareStaged(job, { ...upgrade, source: copy })
-  await using old = await createTemporary(engine, toScriptContainer(upgrade.from, SERVE_OLD, { volume: copy, shared }))
+  await using old = await createTemporary(engine, await toScriptContainer(upgrade.from, SERVE_OLD, copy, scratch))
   await engine.startContainer(old.id)
   await untilReady(
     components,
@@ -233,10 +256,7 @@ async function transfer(components: UpgradeComponents, job: VolumeJob, upgrade: 
     () => lstat(join(shared, READY_FILE)).catch(ignoreErrno('ENOENT')).then(Boolean),
     signal,
   )
-  await using fresh = await createTemporary(
-    engine,
-    toScriptContainer(upgrade.to, FILL_NEW, { volume: staged.path, shared }),
-  )
+  await using fresh = await createTemporary(engine, await toScriptContainer(upgrade.to, FILL_NEW, staged.path, scratch))
   await engine.startContainer(fresh.id)
   const { exitCode } = await engine.wait(fresh.id, 'not-running', signal)
   if (exitCode !== 0) throw await explainEnd(components, fresh.id, signal)
@@ -257,18 +277,32 @@ async function prepareStaged({ staged, signal }: VolumeJob, { source, from, to }
   await chmod(staged.path, to.directory === '' ? 0o700 : 0o755)
 }
 
-function toScriptContainer(
+/** @param volume the host directory that takes the place of the server's volume */
+async function toScriptContainer(
   server: Server,
   script: string,
-  directories: { readonly volume: string; readonly shared: string },
-): CreateOptions {
+  volume: string,
+  scratch: Scratch,
+): Promise<CreateOptions> {
   const mounts = new Map([
-    [server.target, directories.volume],
-    [SHARED_DIRECTORY, directories.shared],
+    [server.target, volume],
+    [SHARED_DIRECTORY, scratch.shared],
   ])
+  // PostgreSQL's programs refuse a user without a name. Otherwise the image's entrypoint would make one up.
+  const [, uid, gid = '0'] = /^([1-9]\d*)(?::(\d+))?$/.exec(server.user) ?? []
+  if (uid !== undefined) {
+    const accounts = join(scratch.own, `passwd-${server.version}`)
+    await writeFile(accounts, `postgres:x:${uid}:${gid}::/:/bin/sh\n`)
+    await chmod(accounts, 0o644)
+    mounts.set('/etc/passwd', accounts)
+  }
   const { request, ...rest } = isolate(server.container, mounts)
   const Env = [...(request.Env ?? []).filter((entry) => !entry.startsWith('PGDATA=')), `PGDATA=${server.path}`]
-  const Entrypoint = ['sh', '-c', AS_SERVER_USER, 'sh']
+  const settingsFile = /config[_-]file=(\/\S*)/.exec(server.args.join(' '))?.[1]
+  const Entrypoint = [
+    ...(settingsFile === undefined ? [] : withSettingsFile(settingsFile, server.entrypoint)),
+    ...['sh', '-c', AS_SERVER_USER, 'sh'],
+  ]
   const Cmd = ['sh', '-c', script, 'sh', ...server.args]
   return { ...rest, request: { ...request, Env, Entrypoint, Cmd, Healthcheck: { Test: ['NONE'] } } }
 }

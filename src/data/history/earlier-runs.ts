@@ -42,7 +42,7 @@ function withCopies(controller: TaskController, task: Task, components: Componen
       await controller.start(signal, progress)
       const database = DATABASES.find(({ kind }) => kind === earlier.database)
       if (database === undefined) return
-      const { untilSteady } = await import('../backup/restore-test.ts')
+      const { untilSteady } = await import('../backup/readiness.ts')
       await untilSteady(components, containerName(task), database, signal)
     },
   }

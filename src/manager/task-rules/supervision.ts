@@ -1,5 +1,6 @@
 /** Decides how the nodes restart the containers of a service. Pure. See docs/design/replicas.md. */
 import { ProcessPhase, TaskState, type Service, type Supervision, type Task } from '../../../proto/gen/objects.ts'
+import { HEALTH_DEADLINE_MS } from '../../shared/api-types/containers.ts'
 import { UNVERIFIED_EXITS_LEVEL } from '../../shared/base/feature-level.ts'
 import { stackOf } from '../../shared/base/stack-labels.ts'
 import { wantsRoutes } from '../../shared/http-routes/index.ts'
@@ -9,9 +10,6 @@ import { hasStartingDatabase } from './database-starts.ts'
 import { findChosenCondition, isServerService } from './servers.ts'
 import { stateOf } from './task-life.ts'
 import { findPublicContainerName } from '../../shared/service-spec/compose-names.ts'
-
-/** How long an update waits for a task's first passed check, unless the check's own times are longer. */
-const HEALTH_DEADLINE_MS = 5 * 60_000
 
 /** One transaction creates up to 200 tasks of a service, and the search for a database reads all of its tasks. */
 const known = new WeakMap<Service, { readonly index: number; readonly supervision: Supervision }>()

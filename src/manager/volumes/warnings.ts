@@ -2,6 +2,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import { MountType, UpdateOrder, type Mount, type Service, type ServiceSpec } from '../../../proto/gen/objects.ts'
 import { SCRATCH_LABEL } from '../../shared/api-types/slot-volumes.ts'
+import { findMountTarget } from '../../shared/service-spec/database-mounts.ts'
 import { findServiceDatabase, SHARED_LABEL, type DatabaseServer } from '../../shared/service-spec/databases.ts'
 import { goesWithService, listDroppedSlotVolumes } from '../../shared/service-spec/slot-volumes.ts'
 import { hasProcess } from '../../shared/service-spec/process.ts'
@@ -59,7 +60,7 @@ export function warnOfLostData(view: ReadView, old: Service): readonly string[] 
   const name = nameOf(old)
   const running = [...view.tasks({ serviceId: old.id })].find(({ status }) => hasProcess(status))
   const server = running && findServerWithoutVolume(view, old, running)
-  if (server && !isDeepStrictEqual(old.spec?.task, next.task)) return [`${name}: ${formatNoVolume(server)}`]
+  if (server && !isDeepStrictEqual(old.spec?.task, next.task)) return [`${name}: ${formatNoVolume(server, old.spec)}`]
   const remedy = `the files stay there, and "essaim service rollback ${name}" returns to them`
   const loss = describeLostDatabase(view, old, next)
   if (loss !== undefined) return [`${name}: the database ${loss}; ${remedy}`]
@@ -93,11 +94,12 @@ export function warnOfNoVolume({ spec }: Service): readonly string[] {
   const mayKeep = containerOf(spec)?.mounts.some(
     ({ type, source, readOnly }) => !readOnly && (source !== '' || type === MountType.TMPFS),
   )
-  return server === undefined || server.database.mayHaveNoFiles || mayKeep ? [] : [formatNoVolume(server)]
+  return server === undefined || server.database.mayHaveNoFiles || mayKeep ? [] : [formatNoVolume(server, spec)]
 }
 
-function formatNoVolume({ database, directories }: DatabaseServer): string {
-  return `${database.title} has no volume, so each new task starts with an empty database; mount one at ${directories[0] ?? "the server's directory"}`
+function formatNoVolume(server: DatabaseServer, spec: ServiceSpec | undefined): string {
+  const target = findMountTarget(server, containerOf(spec)?.image ?? '') ?? "the server's directory"
+  return `${server.database.title} has no volume, so each new task starts with an empty database; mount one at ${target}`
 }
 
 function warnOfReplicas(view: ReadView, service: Service, guarded: readonly Mount[]): readonly string[] {

@@ -275,6 +275,9 @@ export interface ContainerUpdateResponse {
 }
 
 export type ContainerStatus = 'created' | 'running' | 'paused' | 'restarting' | 'removing' | 'exited' | 'dead'
+/** How long a new container gets for its first passed check, unless the check's own times are longer. */
+export const HEALTH_DEADLINE_MS = 5 * 60_000
+
 export type HealthStatus = 'none' | 'starting' | 'healthy' | 'unhealthy'
 
 export interface HealthcheckResult {

@@ -42,7 +42,8 @@ export const DATABASES: readonly Database[] = [
     server:
       /^((postgres|postmaster)(?! [a-z=:])|patroni|(pg_ctl(cluster)?( .*)?|(service )?postgresql) (re)?start)( |$)/,
     programs: ['postgres', 'postmaster', 'pg_ctlcluster'],
-    directoryOption: / (?:-D ?|--pgdata[= ]|(?:-c ?|--)data[_-]directory=)(\/\S*)/,
+    // With `-D /etc/postgresql`, as in Supabase's image, the directory has only the settings.
+    directoryOption: / (?:-D ?|--pgdata[= ]|(?:-c ?|--)data[_-]directory=)(?!\/etc\/)(\/\S*)/,
     directoryVariables: ['PGDATA', 'POSTGRESQL_DATA_DIR'],
     directories: ['/var/lib/postgresql/data', '/bitnami/postgresql/data'],
     files: ['PG_VERSION'],
@@ -56,7 +57,7 @@ export const DATABASES: readonly Database[] = [
     server: /^((mysqld|mariadbd)([_-]safe)?(?! [a-z=:])|(service )?(mysql|mariadb) (re)?start)( |$)/,
     programs: ['mysqld', 'mariadbd', 'mysqld_safe'],
     directoryOption: / --datadir[= ](\/\S*)/,
-    directoryVariables: [],
+    directoryVariables: ['MYSQLDATA', 'MARIADB_DATA_DIR'],
     directories: ['/var/lib/mysql', '/bitnami/mysql/data', '/bitnami/mariadb/data'],
     files: ['ibdata1'],
   },

@@ -1,4 +1,4 @@
-# PostgreSQL 17 from Debian 13, with the directories that the official image has since version 18.
+# PostgreSQL 17 from Debian 13, with the directories and the checks that the official image has since version 18.
 tags=(postgres:17)
 packages=(tzdata libtinfo6)
 config='"Entrypoint": ["docker-entrypoint.sh"], "Cmd": ["postgres"], "StopSignal": "SIGINT",

@@ -17,6 +17,16 @@ create_database() {
   echo 'PostgreSQL init process complete; ready for start up.'
 }
 
+# The images with a directory for each version create no database beside an old one, or beside a mount at the old path.
+refuse_old_layout() {
+  [ "$PGDATA" = "/var/lib/postgresql/$PG_MAJOR/docker" ] || return 0
+  local old
+  for old in /var/lib/postgresql{,/data,/*/docker}; do
+    [ ! -s "$old/PG_VERSION" ] || fail "there appears to be PostgreSQL data in $old"
+  done
+  ! mountpoint -q /var/lib/postgresql/data || fail '/var/lib/postgresql/data is an unused mount'
+}
+
 [[ $1 != -* ]] || set -- postgres "$@"
 if [ "$1" = postgres ]; then
   read_variables POSTGRES_{PASSWORD,USER,DB,INITDB_ARGS}
@@ -30,6 +40,7 @@ if [ "$1" = postgres ]; then
   if [ -s "$PGDATA/PG_VERSION" ]; then
     echo 'PostgreSQL Database directory appears to contain a database; Skipping initialization'
   else
+    refuse_old_layout
     create_database "$@"
   fi
 fi

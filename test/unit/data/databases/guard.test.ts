@@ -156,6 +156,9 @@ test('a container that ran before essaimd restarted is checked at its start, so 
 const FILES_OF_16 = { ...FILES, version: '16' }
 const UPGRADES_ITSELF = { serviceAnnotations: { labels: { [SELF_UPGRADE_LABEL]: 'true' } } }
 const NEWER = { versions: ['17'], env: ['PG_MAJOR=17'] }
+/** Such as the upgrade image of Immich. */
+const WITH_OLD_SERVER = { versions: ['18', '16'], env: ['PG_MAJOR=18'] }
+const MOVED = { ...EMPTY, paths: [`${PATH}/18`] }
 
 /** Each case names the code of the refusal, if there is one. */
 const IMAGES: readonly (readonly [string, Start, string?])[] = [
@@ -163,6 +166,18 @@ const IMAGES: readonly (readonly [string, Start, string?])[] = [
   ['several versions, among them the same', { image: { versions: ['17', '16'], env: ['PG_MAJOR=17'] } }],
   ['an unknown version', { image: { versions: [] } }],
   ['a newer version', { image: NEWER }, 'database-version'],
+  ['a newer version without a shell', { image: { ...NEWER, versions: [] } }, 'database-version'],
+  ['both versions that upgrades and moves them', { image: WITH_OLD_SERVER, task: UPGRADES_ITSELF, server: MOVED }],
+  [
+    'both versions that would move them without the label',
+    { image: WITH_OLD_SERVER, server: MOVED },
+    'database-version',
+  ],
+  [
+    'the same version that finds nothing and still has the label',
+    { image: { versions: ['16'] }, task: UPGRADES_ITSELF, server: EMPTY },
+    'database-missing',
+  ],
   ['an older version', { image: { versions: ['15'] } }, 'database-version'],
   ['a newer version that reads another directory', { image: NEWER, server: EMPTY }, 'database-version'],
   ['a newer version that upgrades them', { image: NEWER, task: UPGRADES_ITSELF }],

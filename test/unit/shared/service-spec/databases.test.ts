@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { TaskSpec } from '../../../../proto/gen/objects.ts'
+import { findMountTarget } from '../../../../src/shared/service-spec/database-mounts.ts'
 import {
   findContested,
   findDatabaseServer,
@@ -44,6 +45,19 @@ const SERVERS: readonly (readonly [string, Partial<ContainerCommand>, string, st
   ['an entrypoint that cannot be read', { image: 'postgres', command: ['/my-entrypoint'] }, 'postgres', DEFAULT],
   ['a variable', { args: ['sh', '-c', 'mongod --dbpath /db/${SLOT}'], env: ['SLOT=2'] }, 'mongodb', '/db/2'],
   ['its hostname', { args: ['sh', '-c', 'redis-server --dir /kv/$HOSTNAME'], hostname: 'a' }, 'redis', '/kv/a'],
+  [
+    "Supabase's directory of settings",
+    { imageCommand: [...OFFICIAL, '-D', '/etc/postgresql'], env: [`PGDATA=${DEFAULT}`] },
+    'postgres',
+    DEFAULT,
+  ],
+  ['the hardened image of MySQL', { image: 'dhi.io/mysql:9.7', env: ['MYSQLDATA=/my'] }, 'mysql', '/my'],
+  [
+    'the hardened image of Redis',
+    { imageCommand: ['/usr/bin/tini', '--', 'redis-server', '/etc/redis/redis.conf'], dir: '/data' },
+    'redis',
+    '/data',
+  ],
   ['a configuration file', { image: 'valkey/valkey', args: ['/etc/valkey.conf'] }, 'redis', '/data'],
 ]
 
@@ -122,3 +136,24 @@ test('a database in a container record of version 0.2.0 is still guarded', () =>
   const stored = '{"kind":"PostgreSQL","command":"postgres","folders":[{"path":"/db","name":"/db"}],"mounts":[]}'
   assert.equal(findContested(use('PostgreSQL', ['/db']), JSON.parse(stored) as DatabaseUse), '/db')
 })
+
+const MOUNT_TARGETS: readonly (readonly [string, string, string?])[] = [
+  ['postgres:17.6-alpine', DEFAULT],
+  ['postgres:18', '/var/lib/postgresql'],
+  ['host:5000/postgres@sha256:ab', '/var/lib/postgresql'],
+  ['postgres:18', '/pg', 'PGDATA=/pg'],
+  ['postgis/postgis:18-3.6', '/var/lib/postgresql'],
+  ['timescale/timescaledb:2.23.0-pg17', DEFAULT],
+  ['timescale/timescaledb:2.23.0-pg18', '/var/lib/postgresql'],
+  ['timescale/timescaledb-ha:pg17', '/home/postgres/pgdata'],
+  ['supabase/postgres:17.6.1.054', DEFAULT],
+  ['dhi.io/postgres:17', '/var/lib/postgresql'],
+  ['bitnamilegacy/postgresql:17', '/bitnami/postgresql'],
+  ['lscr.io/linuxserver/mariadb', '/config'],
+  ['mariadb:12', '/var/lib/mysql'],
+]
+
+for (const [image, target, variable = 'A=1'] of MOUNT_TARGETS)
+  test(`the volume of ${image} belongs at ${target}`, () => {
+    assert.equal(findMountTarget(find({ image, env: [variable] }) ?? assert.fail('no server'), image), target)
+  })

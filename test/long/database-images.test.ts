@@ -1,0 +1,85 @@
+/** Upgrades and restores of a real PostgreSQL, in images that are laid out as other popular ones. */
+import assert from 'node:assert/strict'
+import { mkdirSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { after, before } from 'node:test'
+import { TestCluster } from '../kit/cluster.ts'
+import { BITNAMI, HARDENED, IMMICH, SUPABASE, withTimescale } from '../kit/database-layouts.ts'
+import { DATA, GuardedStack, loadBothVersions, NEXT_VERSION, type GuardedFile } from '../kit/guarded-stack.ts'
+import { createScenario } from '../kit/replicated.ts'
+import { tryEssaim } from '../kit/volumes.ts'
+
+const UPGRADE = '--upgrade-database'
+let cluster: TestCluster
+const scenario = createScenario(() => cluster)
+const start = (name: string, file: Partial<GuardedFile>) => new GuardedStack(cluster, name, file).start()
+
+before(async () => {
+  cluster = await TestCluster.start({ name: 'pgimages', hosts: ['m1'] })
+  await Promise.all([cluster.formSwarm(['m1']), loadBothVersions(cluster)])
+})
+after(() => cluster[Symbol.asyncDispose]())
+
+async function essaim(...args: readonly string[]): Promise<string> {
+  const { status, stdout, stderr } = await tryEssaim(cluster.host('m1'), ...args)
+  assert.equal(status, 0, stdout + stderr)
+  return stdout.trim()
+}
+
+scenario("Immich's database is upgraded, although only its entrypoint writes the settings file", async () => {
+  await using stack = await start('immich', { dockerfile: IMMICH })
+  await stack.change(NEXT_VERSION, UPGRADE)
+  assert.equal(await stack.check(), '17')
+  assert.equal(await stack.database.query('show work_mem'), '16MB')
+})
+
+scenario("Bitnami's database is upgraded where it is, by a user without a name", async () => {
+  await using stack = await start('bitnami', { dockerfile: BITNAMI, target: '/bitnami/postgresql' })
+  await stack.change({ image: NEXT_VERSION.image }, UPGRADE)
+  assert.equal(await stack.check(), '17')
+})
+
+scenario('a hardened image is upgraded without tar and grep, but not to another version of TimescaleDB', async () => {
+  const withVersion = (version: string) => ({ dockerfile: withTimescale(version) + HARDENED })
+  await using stack = await start('hardened', { ...withVersion('2.1'), target: NEXT_VERSION.target })
+  await stack.database.query("create extension timescaledb; alter system set work_mem = '7MB'")
+  assert.match(
+    await stack.refuse({ ...NEXT_VERSION, ...withVersion('2.2') }, UPGRADE),
+    /the new image has TimescaleDB 2.2, and a database has 2.1/,
+  )
+  await stack.change(NEXT_VERSION, UPGRADE)
+  assert.equal(await stack.check(), '17')
+  assert.equal(await stack.database.query('show work_mem'), '7MB')
+})
+
+scenario("Supabase's dump is restored after its first start, whether its check fails or passes meanwhile", async () => {
+  const directory = join(cluster.host('m1').host.stateDir, 'supabase')
+  mkdirSync(join(directory, 'db'), { recursive: true })
+  writeFileSync(join(directory, 'db/Dockerfile'), `FROM postgres:15${SUPABASE}`)
+  const labels = {
+    'essaim.backup.dump': 'pg_dump -U postgres',
+    // The first server has no TCP port.
+    'essaim.backup.restore': 'psql -U postgres -h localhost -v ON_ERROR_STOP=1',
+  }
+  const db = {
+    build: 'db',
+    environment: { POSTGRES_PASSWORD: 'secret' },
+    volumes: [`data:${DATA}`],
+    deploy: { labels },
+  }
+  const deploy = (service: object) => {
+    const file = join(directory, 'compose.yaml')
+    writeFileSync(file, JSON.stringify({ services: { db: service }, volumes: { data: {} } }))
+    return essaim('stack', 'deploy', '--resolve-image=never', '-c', file, 'supabase')
+  }
+  const query = (sql: string) => essaim('service', 'exec', 'supabase_db', 'psql', '-U', 'postgres', '-Atc', sql)
+  await deploy(db)
+  await query("create table notes as select 'kept'")
+  await essaim('backup', 'enable', '--to', join(directory, 'backups'))
+  await essaim('backup', 'now', 'supabase_data')
+  await query('delete from notes')
+  await essaim('backup', 'restore', 'supabase_data')
+  assert.equal(await query('table notes'), 'kept')
+  await deploy({ ...db, healthcheck: { test: 'pg_isready -U postgres', interval: '1s', retries: 2 } })
+  assert.match(await essaim('backup', 'test', 'supabase_data'), /passed: the service read the dump/)
+})
