@@ -72,7 +72,11 @@ scenario("Supabase's dump is restored after its first start, whether its check f
     writeFileSync(file, JSON.stringify({ services: { db: service }, volumes: { data: {} } }))
     return essaim('stack', 'deploy', '--resolve-image=never', '-c', file, 'supabase')
   }
-  const query = (sql: string) => essaim('service', 'exec', 'supabase_db', 'psql', '-U', 'postgres', '-Atc', sql)
+  const query = async (sql: string) => {
+    const m1 = cluster.host('m1')
+    const container = await m1.docker('ps', '--quiet', '--filter', 'label=com.docker.swarm.service.name=supabase_db')
+    return await m1.docker('exec', container, 'psql', '-U', 'postgres', '-h', 'localhost', '-Atc', sql)
+  }
   await deploy(db)
   await query("create table notes as select 'kept'")
   await essaim('backup', 'enable', '--to', join(directory, 'backups'))

@@ -5,11 +5,11 @@
  * A profile cannot name a call that the node's libseccomp does not know. So ENOSYS becomes the default, and each older
  * call that the profile refuses gets a rule of its own. No call is allowed that was refused before.
  */
-import { constants } from 'node:os'
 import type { OciSeccomp, OciSeccompRule } from '../oci/runtime-spec.ts'
 import { OLD_CALLS, RECENT_CALLS } from './seccomp-syscalls.ts'
 
-const { EPERM, ENOSYS } = constants.errno
+export const EPERM = 1
+export const ENOSYS = 38
 /** Without a rule for one of these, libseccomp derives its rules from those of the calls that it stands for. */
 const MULTIPLEXERS = ['socketcall', 'ipc']
 const ARGUMENT_BITS = Array.from({ length: 32 }, (_, position) => 2 ** position)

@@ -1,7 +1,7 @@
 /** Builds the seccomp filter of a container: Docker's default profile, a custom profile, or none. */
 import { invalidArgument } from '../../shared/base/errors.ts'
 import type { OciSeccomp, OciSeccompArgument, OciSeccompRule, SeccompAction } from '../oci/runtime-spec.ts'
-import { withEnosysForNewerCalls } from './seccomp-enosys.ts'
+import { ENOSYS, EPERM, withEnosysForNewerCalls } from './seccomp-enosys.ts'
 import { ALLOWED_BY_ARCHITECTURE, ALLOWED_BY_CAPABILITY, ALWAYS_ALLOWED } from './seccomp-syscalls.ts'
 
 /**
@@ -18,8 +18,6 @@ const ARCHITECTURES: Readonly<Record<string, readonly string[]>> = {
   s390x: ['SCMP_ARCH_S390X', 'SCMP_ARCH_S390'],
 }
 
-const EPERM = 1
-const ENOSYS = 38
 /** The flags of clone(2) that create namespaces. Using any of them requires CAP_SYS_ADMIN. */
 const CLONE_NAMESPACE_FLAGS = 0x7e020000
 /**

@@ -447,7 +447,8 @@ test('a directory without an entry in its layer keeps the owner and mode from be
   execFileSync('bash', ['-ec', `umask 022; ${script}`, place.directory])
   const layers = ['lower', 'middle', 'upper'].map((name) => join(place.directory, `${name}.tar`))
   const name = `${(await startRegistry(place)).host}/implied:1`
-  const [loader, puller] = [await openStore(place, 'loader'), await openStore(place, 'puller')]
+  const loader = await openStore(place, 'loader')
+  const puller = await openStore(place, 'puller')
   await loader.images.load(createReadStream(dockerArchive(place, 'implied', layers, [name])), {
     progress: lines().sink,
   })
