@@ -91,8 +91,7 @@ export const ALLOWED_BY_ARCHITECTURE: Readonly<Record<string, readonly string[]>
 }
 
 /** The calls since Linux 4.9, in the order of their numbers. */
-export const RECENT_CALLS =
-  words(`pkey_mprotect pkey_alloc pkey_free statx io_pgetevents rseq uretprobe
+export const RECENT_CALLS = words(`pkey_mprotect pkey_alloc pkey_free statx io_pgetevents rseq uretprobe
   clock_gettime64 clock_settime64 clock_adjtime64 clock_getres_time64 clock_nanosleep_time64 timer_gettime64 timer_settime64
   timerfd_gettime64 timerfd_settime64 utimensat_time64 pselect6_time64 ppoll_time64 io_pgetevents_time64 recvmmsg_time64
   mq_timedsend_time64 mq_timedreceive_time64 semtimedop_time64 rt_sigtimedwait_time64 futex_time64 sched_rr_get_interval_time64
