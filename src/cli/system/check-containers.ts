@@ -1,4 +1,4 @@
-/** The part of `essaim system check` that needs the daemon: it really starts a container, and runs the host's programs. */
+/** The part of `essaim system check` that needs the daemon: it starts a container, and runs programs in sandboxes. */
 import type { Finding } from '../../machines/preflight/index.ts'
 import type { ProgramJob } from '../../shared/api-types/routes/maintenance.ts'
 import { hasClass, messageOf } from '../../shared/base/errors.ts'

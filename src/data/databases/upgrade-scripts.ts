@@ -5,7 +5,7 @@
  * `SHARED_DIRECTORY`, which holds the servers' sockets. A script's arguments are the server options from the service's
  * spec.
  *
- * The scripts need only a POSIX shell, coreutils and PostgreSQL's own programs. Hardened images have no tar, grep or sed.
+ * The scripts need only a POSIX shell, coreutils and PostgreSQL's programs. Hardened images have no tar or grep.
  */
 export const SHARED_DIRECTORY = '/essaim-upgrade'
 /** The old server's script creates this file in the shared directory once the server accepts connections. */

@@ -23,7 +23,7 @@ test('a service may be unhealthy during its first start, and starting for as lon
   }
 })
 
-test('a service fails if it stays unhealthy, and at once if it exits', async () => {
+test('a service fails if it stays unhealthy, and immediately if it exits', async () => {
   const ill = watch('unhealthy')
   await Promise.all([assert.rejects(ill.waiting, { code: 'restore-failed' }), ill.clock.advance(HEALTH_DEADLINE_MS)])
   const ended = watch('unhealthy')
