@@ -26,7 +26,8 @@ const CHANGE = `rm -r old; mkdir new; ln -s small link
 
 /** All paths of a round contain its name, so that one injector can fail another call in each round. */
 async function prepareRound(name: string): Promise<PointCopy> {
-  const [source, target] = [join(root, name, 'volume'), join(root, name, 'point/_data')]
+  const source = join(root, name, 'volume')
+  const target = join(root, name, 'point/_data')
   for (const path of [join(source, name), target]) mkdirSync(path, { recursive: true })
   sh(join(source, name), CREATE)
   const copy = new PointCopy(source, target, clock)
