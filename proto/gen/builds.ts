@@ -152,13 +152,15 @@ export interface KeptImages {
   readonly building: readonly string[];
   /** By reference: some workers that may run the image, and so may take a copy too. */
   readonly workers: { [key: string]: KeptImages_Nodes };
-  /** The same with managers, but only for releases that the leader has carried out. They take images from registries. */
+  /** The same with managers. They take images from registries. Recorded releases count only with images still in use. */
   readonly runners: { [key: string]: KeptImages_Nodes };
   /** Those of the deployers who have built for a kept release. */
   readonly uploadScopes: readonly string[];
   /** The digests of the images and of the uploaded trees that only old releases need, the oldest first. */
   readonly spareImages: readonly string[];
   readonly spareTrees: readonly string[];
+  /** The images of services that wait for a task, after one has failed to fetch its image. Also outside stacks. */
+  readonly awaited: readonly string[];
 }
 
 export interface KeptImages_WorkersEntry {
@@ -1291,6 +1293,7 @@ function createBaseKeptImages(): KeptImages {
     uploadScopes: [],
     spareImages: [],
     spareTrees: [],
+    awaited: [],
   };
 }
 
@@ -1328,6 +1331,9 @@ export const KeptImages = {
     }
     for (const v of message.spareTrees) {
       writer.uint32(738).string(v!);
+    }
+    for (const v of message.awaited) {
+      writer.uint32(746).string(v!);
     }
     return writer;
   },
@@ -1422,6 +1428,13 @@ export const KeptImages = {
 
           message.spareTrees.push(reader.string());
           continue;
+        case 93:
+          if (tag !== 746) {
+            break;
+          }
+
+          message.awaited.push(reader.string());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -1463,6 +1476,7 @@ export const KeptImages = {
     message.uploadScopes = object.uploadScopes?.map((e) => e) || [];
     message.spareImages = object.spareImages?.map((e) => e) || [];
     message.spareTrees = object.spareTrees?.map((e) => e) || [];
+    message.awaited = object.awaited?.map((e) => e) || [];
     return message;
   },
 };

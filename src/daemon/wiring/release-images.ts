@@ -159,8 +159,12 @@ function createLoops({ clock, logger, faults, control }: ImageComponents, swarm:
   /** After the last release is gone, the nodes still have to remove its leftovers. */
   let hasSeenReleases = false
   const keeping = createLoop(KEEP_PERIOD_MS, async (signal) => {
-    hasSeenReleases ||= (await control.listKeptImages({}, signal)).stacks.length > 0
-    if (hasSeenReleases) await (await load()).keeper.round(signal)
+    if (!hasSeenReleases) {
+      const { stacks, awaited } = await control.listKeptImages({}, signal)
+      hasSeenReleases = stacks.length > 0
+      if (!hasSeenReleases && awaited.length === 0) return
+    }
+    await (await load()).keeper.round(signal)
   })
   return { watching, keeping }
 }

@@ -60,6 +60,27 @@ export function planKeepers(
 }
 
 /**
+ * Chooses a manager for an image that a task has failed to fetch, and that only workers have. Its registry may have
+ * deleted it, and the task's node may know none of those workers. Every node can fetch from a manager.
+ *
+ * @param managerIds the managers that can take a copy
+ */
+export function planManagerCopy(
+  reference: string,
+  nodes: readonly ImageInventory[],
+  managerIds: readonly string[],
+): KeepPlan {
+  const holders = nodes.filter(({ digests }) => digests.has(digestIn(reference)))
+  const takerIds = managerIds.filter((id) => nodes.some(({ nodeId }) => nodeId === id))
+  const isNeeded = holders.length > 0 && !holders.some(({ isManager }) => isManager)
+  return {
+    reference,
+    keeperIds: holders.map(({ nodeId }) => nodeId),
+    newKeeperIds: isNeeded ? takerIds.slice(0, 1) : [],
+  }
+}
+
+/**
  * Returns the names of a node's built images that nothing needs.
  *
  * @param needed the images of releases and services

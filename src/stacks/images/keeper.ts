@@ -10,7 +10,14 @@ import type { ImageParts } from './parts.ts'
 import { copyImage } from './delivery.ts'
 import { readMessage, sendMessage } from '../../shared/peer/messages.ts'
 import { digestIn } from '../../shared/syntax/image-reference.ts'
-import { findObsolete, hasNoRegistry, planKeepers, type ImageInventory, type KeepPlan } from './keep-plan.ts'
+import {
+  findObsolete,
+  hasNoRegistry,
+  planKeepers,
+  planManagerCopy,
+  type ImageInventory,
+  type KeepPlan,
+} from './keep-plan.ts'
 
 interface Inventory extends ImageInventory {
   readonly builtTags: readonly string[]
@@ -44,7 +51,10 @@ export class Keeper {
     })
     await Promise.all(orders)
     await this.#recordLosses(kept.references, nodes, signal)
-    for (const plan of plans) for (const nodeId of plan.newKeeperIds) await this.#copy(plan, nodeId, signal)
+    // Services that are down come first.
+    const urgent = kept.awaited.map((reference) => planManagerCopy(reference, nodes, kept.keeperIds))
+    for (const plan of [...urgent, ...plans])
+      for (const nodeId of plan.newKeeperIds) await this.#copy(plan, nodeId, signal)
   }
 
   /**

@@ -12,7 +12,12 @@ import { SHIPPED_DOCKERFILE } from '../../../src/shared/releases/built-images.ts
 import { listKeepingManagers, listKeepingWorkers } from '../../../src/manager/stacks/images/nodes.ts'
 import type { ReadView } from '../../../src/manager/store/index.ts'
 import { deliver } from '../../../src/stacks/images/delivery.ts'
-import { findObsolete, planKeepers, type ImageInventory } from '../../../src/stacks/images/keep-plan.ts'
+import {
+  findObsolete,
+  planKeepers,
+  planManagerCopy,
+  type ImageInventory,
+} from '../../../src/stacks/images/keep-plan.ts'
 import { computeRoom, DISK_LIMITS } from '../../../src/shared/base/disk-limits.ts'
 import { RedactedOutput } from '../../../src/stacks/images/output.ts'
 import type { ImageParts } from '../../../src/stacks/images/parts.ts'
@@ -181,6 +186,19 @@ test('an image from a registry is protected where it was pulled, and is copied o
   assert.deepEqual(plan(none).newKeeperIds, ['m1'])
   const nodes = [manager, { ...worker, pulled: it }, { ...manager, nodeId: 'w2', isManager: false }]
   assert.deepEqual(planKeepers('web:1@D', nodes, ['m1', 'w1', 'w2'], ['w1', 'w2']).newKeeperIds, ['w2'])
+})
+
+test('an image that a task awaits is copied to a manager that responds, if only workers have it', () => {
+  const plan = (...holders: string[]) => {
+    const nodes = ['m2', 'm3', 'w1', 'w2'].map((nodeId) => {
+      const digests = new Set(holders.includes(nodeId) ? ['D'] : [])
+      return { nodeId, isManager: nodeId.startsWith('m'), digests, pulled: digests, kept: digests }
+    })
+    return planManagerCopy('web:1@D', nodes, ['m1', 'm2', 'm3'])
+  }
+  assert.deepEqual(plan('w1', 'w2'), { reference: 'web:1@D', keeperIds: ['w1', 'w2'], newKeeperIds: ['m2'] })
+  assert.deepEqual(plan('w1', 'm3').newKeeperIds, [])
+  assert.deepEqual(plan().newKeeperIds, [])
 })
 
 const NO_BACKUPS = { peekBackups: async () => ({ items: [] }) }

@@ -3,13 +3,17 @@ import type { KeptImages } from '../../../../proto/gen/builds.ts'
 import {
   ReleaseOrigin,
   ReleaseState,
+  TaskState,
   type Release,
   type ReleaseImages,
+  type Service,
   type ServiceSpec,
 } from '../../../../proto/gen/objects.ts'
 import { ADMIN } from '../../../shared/access/index.ts'
+import { findTaskCause } from '../../../shared/causes/tasks.ts'
 import { imagesIn } from '../../../shared/service-spec/lookups.ts'
 import { toUploadScope } from '../../../shared/releases/built-images.ts'
+import { STACK_LABEL } from '../../../shared/base/stack-labels.ts'
 import { listUploadDigests } from '../../../shared/releases/uploads.ts'
 import { isEffective } from '../../facts/effective-releases.ts'
 import type { ReadView } from '../../store/index.ts'
@@ -24,6 +28,9 @@ const MAX_SPARE_TREES = 1_000
 export function listKeptImages(view: ReadView): KeptImages {
   const releases = listNewestFirst(view)
   const carriedOut = releases.filter(({ origin }) => origin !== ReleaseOrigin.SERVICES)
+  const services = [...view.list('service')]
+  const listSpecs = (of: readonly Release[]) => of.flatMap((release) => listReleaseSpecs(view, release))
+  const stackSpecs = services.flatMap(({ spec }) => (spec?.annotations?.labels[STACK_LABEL] ? spec : []))
   const works = [...view.list('releaseImages')]
   const builds = works.flatMap((work) => work.builds)
   return {
@@ -33,11 +40,22 @@ export function listKeptImages(view: ReadView): KeptImages {
     uploadScopes: unique(works.flatMap(listUploadScopes)),
     workKeys: works.map(toWorkKey),
     keeperIds: listKeepingManagers(view),
-    workers: listNodesByImage(view, releases, listKeepingWorkers),
-    runners: listNodesByImage(view, carriedOut, listRunners),
+    workers: listNodesByImage(view, listSpecs(releases), listKeepingWorkers),
+    runners: listNodesByImage(view, [...stackSpecs, ...listSpecs(carriedOut)], listRunners),
+    awaited: unique(services.flatMap((service) => (awaitsImage(view, service) ? listPinnedImages(service.spec) : []))),
     ...listSpare(view),
     building: builds.filter(({ spec }) => spec !== undefined).map(({ name }) => name),
   }
+}
+
+/** Failed tasks stay in the history, so they count only while the service lacks a task. */
+function awaitsImage(view: ReadView, { id }: Service): boolean {
+  const tasks = [...view.tasks({ serviceId: id })]
+  return (
+    tasks.some(
+      ({ desiredState, status }) => desiredState <= TaskState.RUNNING && status?.state !== TaskState.RUNNING,
+    ) && tasks.some(({ status }) => findTaskCause(status)?.code === 'no-such-image')
+  )
 }
 
 const listNewestFirst = (view: ReadView): readonly Release[] =>
@@ -123,17 +141,13 @@ function listServiceSpecs(view: ReadView): readonly (ServiceSpec | undefined)[] 
   return [...current, ...versions.map(({ spec }) => spec)]
 }
 
-/**
- * Maps each image to the nodes that `listNodes` returns for the newest spec with that image.
- * @param releases sorted newest first
- */
+/** Maps each image to the nodes that `listNodes` returns for the newest spec with that image. */
 function listNodesByImage(
   view: ReadView,
-  releases: readonly Release[],
+  newestFirst: readonly ServiceSpec[],
   listNodes: (view: ReadView, spec: ServiceSpec) => readonly string[],
 ): KeptImages['workers'] {
   const specs = new Map<string, ServiceSpec>()
-  for (const spec of releases.toReversed().flatMap((release) => listReleaseSpecs(view, release)))
-    for (const image of listPinnedImages(spec)) specs.set(image, spec)
+  for (const spec of newestFirst.toReversed()) for (const image of listPinnedImages(spec)) specs.set(image, spec)
   return Object.fromEntries([...specs].map(([image, spec]) => [image, { ids: listNodes(view, spec) }]))
 }
