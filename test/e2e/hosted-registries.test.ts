@@ -6,7 +6,7 @@ import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
 import { createScratchArea, openStore, pushBusybox, startRegistry } from '../integration/runtime/images-fixture.ts'
-import { TestCluster } from '../kit/cluster.ts'
+import { eventually, TestCluster } from '../kit/cluster.ts'
 import { HostedRegistry, loginOf } from '../kit/hosted-registry.ts'
 import { DOCKER_HUB, GITLAB, PERSONALITIES, type Personality } from '../kit/registry-personalities.ts'
 import { TestUsers } from '../kit/users.ts'
@@ -22,7 +22,7 @@ let users: TestUsers
 
 before(async () => {
   const flags = ['--insecure-registry', ADDRESS]
-  cluster = await TestCluster.start({ name: 'e2hosted', prefix: PREFIX, hosts: ['m1', 'w1'], flags })
+  cluster = await TestCluster.start({ name: 'e2hosted', prefix: PREFIX, hosts: ['m1', 'w1', 'w2'], flags })
   users = new TestUsers(cluster, cluster.host('m1'))
   const { network } = cluster
   await network.runOutside(`ip link add hosted type veth peer name hosted netns ${process.pid}`.split(' '))
@@ -43,8 +43,8 @@ const start = async (personality: Personality): Promise<HostedRegistry> =>
 const push = async (image: string): Promise<string> => `${image}@${await pushBusybox(place, ci, image, loginOf('ci'))}`
 
 /** Writes a project with the service `web`, and returns the commands for it. */
-function createProject(stack: string, image: string) {
-  const deploy = { update_config: { monitor: '100ms' }, placement: { constraints: ['node.hostname == w1'] } }
+function createProject(stack: string, image: string, constraint = 'node.hostname == w1') {
+  const deploy = { update_config: { monitor: '100ms' }, placement: { constraints: [constraint] } }
   const web = { image, stop_signal: 'SIGKILL', network_mode: 'none', deploy }
   mkdirSync(join(users.directory, stack), { recursive: true })
   users.write(`${stack}/compose.yaml`, JSON.stringify({ services: { web } }))
@@ -105,6 +105,86 @@ test('Docker Hub: a mistyped name asks for no login, and a used-up quota does no
   const deployment = await fail('essaim stack deploy blog')
   assert.match(deployment, /toomanyrequests: You have reached .*try again later, or log in/)
   assert.doesNotMatch(deployment, /check its name/)
+})
+
+test('during an outage, an update to the same tag fails, and Docker still deploys a stack', async () => {
+  const registry = await start(GITLAB)
+  const image = `${registry.host}/team/app:latest`
+  const { run, fail, readImage } = createProject('news', image)
+  const first = await push(image)
+  await run(`${logIn(registry)}; essaim stack deploy --with-registry-auth news; essaim pull ${image}`)
+  await push(image)
+  registry[Symbol.dispose]()
+
+  for (const client of ['essaim', 'docker']) {
+    const output = await fail(`${client} service update --detach --image ${image} news_web`)
+    assert.match(output, /cannot look up the current version/, client)
+  }
+  await run('docker stack deploy --detach -c compose.yaml news')
+  assert.equal(await readImage(), first)
+})
+
+/** The leader looks after the copies of images once a minute. */
+const TWO_ROUNDS_MS = 150_000
+
+async function waitUntilRunning(service: string, node: string): Promise<void> {
+  const list = ['service', 'ps', '--format', '{{.Node}} {{.DesiredState}} {{.CurrentState}}', service]
+  const runs = async () => (await cluster.host('m1').docker(...list)).includes(`${node} Running Running`)
+  await eventually(`${service} to run on ${node}`, runs, TWO_ROUNDS_MS)
+}
+
+test('GitLab: after it has deleted the versions that services run', async (t) => {
+  using registry = await start(GITLAB)
+  const [m1, w1, w2] = [cluster.host('m1'), cluster.host('w1'), cluster.host('w2')]
+  const imageOf = (name: string): string => `${registry.host}/team/${name}:latest`
+  const mail = createProject('mail', imageOf('mail'), 'node.role == worker')
+  const wiki = createProject('wiki', imageOf('wiki'), 'node.labels.wiki == yes')
+  const oldMail = await push(imageOf('mail'))
+  await push(imageOf('wiki'))
+  await push(imageOf('chat'))
+
+  // Only w1 pulls the images.
+  await m1.docker('node', 'update', '--availability', 'pause', 'w2')
+  await m1.docker('node', 'update', '--label-add', 'wiki=yes', '--label-add', 'chat=yes', 'w1')
+  await mail.run(`${logIn(registry)}; docker stack deploy --detach --with-registry-auth -c compose.yaml mail`)
+  await wiki.run('essaim stack deploy --with-registry-auth wiki')
+  const chat = `--name chat --constraint node.labels.chat==yes --stop-signal SIGKILL ${imageOf('chat')}`
+  await users.run('local', `docker service create --detach --with-registry-auth ${chat}`)
+  await Promise.all([waitUntilRunning('mail_web', 'w1'), waitUntilRunning('chat', 'w1')])
+
+  const newWiki = await push(imageOf('wiki'))
+  await push(imageOf('mail'))
+  await push(imageOf('chat'))
+  await registry.passDay()
+  await m1.docker('node', 'update', '--availability', 'active', 'w2')
+
+  await t.test('a task gets its image from a worker with which it shares no network', async () => {
+    await m1.docker('node', 'update', '--label-add', 'chat=yes', 'w2')
+    await m1.docker('node', 'update', '--label-rm', 'chat', 'w1')
+    await waitUntilRunning('chat', 'w2')
+  })
+
+  await t.test("a stack of Docker's client survives the loss of the node that has pulled its image", async () => {
+    await eventually(
+      'a second copy',
+      async () => (await w2.tryDocker('image', 'inspect', oldMail)).status === 0,
+      TWO_ROUNDS_MS,
+    )
+    await w1.host.kill()
+    t.after(() => cluster.startAgain(w1))
+    await waitUntilRunning('mail_web', 'w2')
+    assert.equal(await mail.readImage(), oldMail)
+  })
+
+  await t.test('a task whose last copy is lost suggests --pull, which repairs the stack', async () => {
+    await m1.docker('node', 'update', '--label-add', 'wiki=yes', 'w2')
+    await eventually('the advice', async () =>
+      (await wiki.run('essaim service ps --no-trunc wiki_web')).includes('--pull'),
+    )
+    await wiki.run('essaim stack deploy --pull wiki')
+    assert.equal(await wiki.readImage(), newWiki)
+    await waitUntilRunning('wiki_web', 'w2')
+  })
 })
 
 test('GitLab: a backup saves a deleted version that only a worker has', async () => {

@@ -27,6 +27,8 @@ export class TagScene {
   newest = 1
   /** Replaces fields of each lookup's result. */
   lookup: ImageLookup = {}
+  /** The image of each lookup so far. */
+  readonly lookedUp: string[] = []
 
   constructor(scene: ReleaseScene) {
     this.scene = scene
@@ -45,11 +47,11 @@ export class TagScene {
       (request: unknown) => inTurn(() => this.scene.ask(ControlService[name], request)),
     ])
     const control = Object.fromEntries(calls) as ReleaseImageDeps['control']
-    const resolveImage = async (image: string): Promise<ImageLookup> => ({
-      pinned: { reference: image.includes('@') ? image : at(image, this.newest), platforms: [] },
-      isPulled: true,
-      ...this.lookup,
-    })
+    const resolveImage = async (image: string): Promise<ImageLookup> => {
+      this.lookedUp.push(image)
+      const reference = image.includes('@') ? image : at(image, this.newest)
+      return { pinned: { reference, platforms: [] }, isPulled: true, ...this.lookup }
+    }
     const deps: Partial<ReleaseImageDeps> = {
       control,
       findImageConfig: async () => undefined,

@@ -1,8 +1,9 @@
 /** Replaces the image names in a service's spec with digests, so that all nodes run the same version. */
 import { isDeepStrictEqual } from 'node:util'
 import { MountType, Placement, type Mount, type ServiceSpec } from '../../../proto/gen/objects.ts'
+import type { ServiceSpec as ServiceSpecJson } from '../../shared/api-types/swarm.ts'
 import { isPlaceholder } from '../../shared/releases/built-images.ts'
-import { permissionDenied } from '../../shared/base/errors.ts'
+import { failedPrecondition, permissionDenied } from '../../shared/base/errors.ts'
 import { IMAGE_LABEL } from '../../shared/base/stack-labels.ts'
 import { imageArchitecture } from '../../shared/syntax/architecture.ts'
 import { isClusterImage, isSameImage, isVersionOf, withImpliedTag } from '../../shared/syntax/image-reference.ts'
@@ -13,6 +14,10 @@ import type { RouteContext } from '../route.ts'
 export type PinRequest = Pick<RouteContext, 'signal' | 'version' | 'headers' | 'query' | 'params'> & {
   /** Set for a spec from the stack's stored templates. */
   readonly source?: 'templates' | undefined
+  /** Absent unless the body is the spec of one service. */
+  readonly body?: RouteContext['body']
+  /** The lookups so far, if the request pins several specs. */
+  readonly lookups?: Map<string, Promise<ImageLookup>>
 }
 
 export interface PinnedImage {
@@ -66,15 +71,17 @@ export const UPDATE_LABEL = 'essaim.update'
  * Pins the images of a spec, as far as they can be resolved.
  *
  * @param current the current spec, for an update
- * @throws permission-denied `registry-refused` if the service would otherwise keep an old version of its image
+ * @throws permission-denied `registry-refused`, failed-precondition `image-unavailable` if the service would otherwise
+ * keep an old version of its image
  */
 export async function pinImages(
   ctx: PinRequest,
-  deps: PinningDeps,
+  unshared: PinningDeps,
   sent: ServiceSpec,
   current?: ServiceSpec,
 ): Promise<PinnedSpec> {
   if (sent.task?.runtime?.$case !== 'container') return { spec: sent, warnings: [] }
+  const deps = withSharedLookups(ctx, unshared)
   const { image, registryAuth } = sent.task.runtime.value
   const isPinned = image === '' || image.includes('@') || isPlaceholder(image)
   const storedAuth = isPinned || registryAuth !== '' || current === undefined ? '' : await fetchLogin(ctx, deps, image)
@@ -84,13 +91,46 @@ export async function pinImages(
   const spec = await withPinnedMounts(sent, (source) => deps.resolveImage(source, '', ctx.signal))
   if (isPinned) return { spec, warnings: [] }
   const lookup = await deps.resolveImage(image, registryAuth || storedAuth, ctx.signal)
-  const { pinned, warnings } = chooseVersion(image, lookup, pinnedBefore(image, current))
+  const before = pinnedBefore(image, current)
+  const { pinned, warnings } = chooseVersion(image, lookup, before)
+  // A user who removes the digest wants the newest version. A stack's file names the tag in every deployment.
+  if (before !== undefined && (await isEditedSpec(ctx))) requireNewestVersion(image, lookup)
   if (pinned !== undefined) {
     // With only a digest, lists would show no tag, and image updates would have none to follow.
     const reference = withImpliedTag(pinned.reference)
     return { spec: withImage(spec, { ...pinned, reference }, current), warnings, lookup }
   }
   return { spec, warnings: ctx.version < CLIENT_PINS_SINCE ? [digestWarning(image)] : [], unknownImage: image, lookup }
+}
+
+/** Asks once for each image and login. Registries count requests, and one that is down costs a timeout each time. */
+function withSharedLookups({ lookups = new Map() }: PinRequest, deps: PinningDeps): PinningDeps {
+  return {
+    ...deps,
+    resolveImage: (image, registryAuth, signal) =>
+      lookups.getOrInsertComputed(JSON.stringify([image, registryAuth]), () =>
+        deps.resolveImage(image, registryAuth, signal),
+      ),
+  }
+}
+
+/**
+ * Returns whether the client has read the service's spec and sends it back, as `service update` does. Every response
+ * has the field `Runtime`, and `docker stack deploy` never writes it.
+ */
+async function isEditedSpec(ctx: PinRequest): Promise<boolean> {
+  const json = (await ctx.body?.()) as ServiceSpecJson | undefined
+  return Boolean(json?.TaskTemplate?.Runtime)
+}
+
+/** @throws failed-precondition `image-unavailable` if an old version might keep running as if it were the new one */
+function requireNewestVersion(image: string, { pinned, outage }: ImageLookup): void {
+  if (pinned !== undefined && outage === undefined) return
+  const reason = outage ?? 'neither its registry nor a manager has it'
+  throw failedPrecondition(
+    'image-unavailable',
+    `cannot look up the current version of ${image} (${reason}); try again later, or name a digest`,
+  )
 }
 
 function chooseVersion(
@@ -171,8 +211,8 @@ async function staysUnpinned(
   if (ctx.version < CLIENT_PINS_SINCE || ctx.headers['user-agent']?.startsWith('Docker-Client/') !== true) return false
   if (!mayKnowMore) return true
   const { image, registryAuth } = task.runtime.value
-  const { pinned, refusal } = await deps.resolveImage(image, registryAuth, ctx.signal)
-  return pinned !== undefined && refusal === undefined
+  const { pinned, refusal, outage } = await deps.resolveImage(image, registryAuth, ctx.signal)
+  return pinned !== undefined && (refusal ?? outage) === undefined
 }
 
 /** Returns the service's image, if that is a version of the tag `image`. */

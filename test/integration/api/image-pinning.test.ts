@@ -83,6 +83,20 @@ for (const pinned of ['gone', 'gone:latest']) {
   })
 }
 
+test('service update fails if it cannot look up the running tag, and docker stack deploy only warns', async () => {
+  const file = join(clients.directory, 'gone.yml')
+  writeFileSync(file, 'services: { web: { image: "gone:1" } }')
+  await run('docker', `stack deploy --detach=true -c ${file} gone`)
+  await run('docker', `service update --detach --image gone:1@${OLD_DIGEST} gone_web`)
+  for (const client of ['docker', 'essaim'] as const) {
+    const { status, stderr } = await clients[client]('service update --detach --image gone:1 gone_web'.split(' '))
+    assert.equal(status, 1, client)
+    assert.match(stderr, /cannot look up the current version of gone:1/)
+  }
+  await run('docker', `stack deploy --detach=true -c ${file} gone`)
+  assert.equal(await readImage('gone_web'), `gone:1@${OLD_DIGEST}`)
+})
+
 test("an SDK's update drops the old image's platforms if the new image lacks one", async () => {
   for (const old of [['arm64'], ['amd64', 'arm64']]) {
     const name = await create(`old:1@${OLD_DIGEST}`, old)

@@ -53,6 +53,12 @@ test('after its tags have moved, a stack', async (t) => {
   for (const [name, file, sent, versions] of cases)
     await t.test(name, async () => assert.equal(await shop.choose(file, sent), versions))
 
+  await t.test('looks each tag up once', async () => {
+    shop.lookedUp.length = 0
+    await shop.choose({ db, web: withData, app, cron: { ...app, preStart: [app] } })
+    assert.deepEqual(shop.lookedUp.toSorted(), ['app:latest', 'postgres:17'])
+  })
+
   await t.test('mounts the version that it runs', async () => {
     const desired = toDesired({ proxy: { image: 'nginx:1' } })
     const mounts = [Mount.fromPartial({ type: MountType.IMAGE, source: 'app', target: '/static' })]

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { Readable } from 'node:stream'
 import { test } from 'node:test'
-import { notFound } from '../../../src/shared/base/errors.ts'
+import { notFound, unavailable } from '../../../src/shared/base/errors.ts'
 import { createImageResolver, type OtherManagers } from '../../../src/daemon/serve-api/image-resolver.ts'
 import { untilAborted } from '../../../src/shared/base/lifecycle.ts'
 import type { DistributionInspect } from '../../../src/shared/api-types/images.ts'
@@ -64,6 +64,18 @@ test("the registry's image is preferred, and the local one is used if the regist
     managersWith([]),
   )
   assert.equal((await responding.distribution('web:1', asked)).Descriptor.digest, 'sha256:3')
+})
+
+test('a client does not get a pulled copy as the current version of a tag while its registry is down', async () => {
+  const resolver = createImageResolver(
+    {
+      resolve: () => ({ ...LOCAL, repoDigests: ['web@sha256:2'] }),
+      distribution: () => Promise.reject(unavailable('registry-silent', 'no response')),
+    },
+    managersWith([]),
+  )
+  await assert.rejects(resolver.distribution('web:1', asked), { code: 'registry-silent' })
+  assert.equal((await resolver.resolve('web:1', '', asked.signal)).pinned?.reference, 'web:1@sha256:2')
 })
 
 test('an image of other managers is used if they agree about it', async () => {

@@ -194,10 +194,13 @@ async function readImages(
   // A node that gets no release does not need the parser of Dockerfiles.
   const { withRoutePort } = await import('./route-ports.ts')
   const { withImageVolumes } = await import('./image-volumes.ts')
+  const configs = new Map<string, Promise<FoundConfig | undefined>>()
+  const findOnce = (image: string, login: string): Promise<FoundConfig | undefined> =>
+    configs.getOrInsertComputed(JSON.stringify([image, login]), () => deps.findImageConfig(image, login, signal))
   const findImageConfig: ImageConfigLookup['findImageConfig'] = async (image, registryAuth, current) => {
-    if (registryAuth !== '' || current === undefined) return deps.findImageConfig(image, registryAuth, signal)
+    if (registryAuth !== '' || current === undefined) return findOnce(image, registryAuth)
     const stored = await deps.control.getRegistryLogin({ reference: current.id, image }, signal)
-    return deps.findImageConfig(image, stored.registryAuth, signal)
+    return findOnce(image, stored.registryAuth)
   }
   const lookup = { ...facts, findImageConfig }
   const read = async (service: ReleaseService) => await withImageVolumes(lookup, await withRoutePort(lookup, service))

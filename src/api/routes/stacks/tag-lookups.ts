@@ -7,7 +7,7 @@ import { STACK_LABEL } from '../../../shared/base/stack-labels.ts'
 import { isPlaceholder } from '../../../shared/releases/built-images.ts'
 import { tagIn } from '../../../shared/syntax/image-reference.ts'
 import { Query, type RouteContext } from '../../route.ts'
-import type { PinnedImage, PinnedSpec, PinRequest } from '../image-pinning.ts'
+import type { ImageLookup, PinnedImage, PinnedSpec, PinRequest } from '../image-pinning.ts'
 import type { ServiceRouteDeps } from '../services.ts'
 
 export type ReleaseCaller = Pick<RouteContext, 'user' | 'version' | 'signal'>
@@ -42,8 +42,9 @@ export function createPin(
   { resolves = true, source }: { readonly resolves?: boolean; readonly source?: PinRequest['source'] } = {},
 ): Pin {
   const query = new Query(new URLSearchParams(resolves ? {} : { resolveImage: '0' }))
+  const lookups = new Map<string, Promise<ImageLookup>>()
   return (spec, current) => {
-    const request = { signal, version, headers: {}, query, source, params: { id: current?.id ?? '' } }
+    const request = { signal, version, headers: {}, query, source, lookups, params: { id: current?.id ?? '' } }
     return deps.pinImages(request, spec, current?.spec)
   }
 }
