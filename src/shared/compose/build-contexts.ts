@@ -22,6 +22,7 @@ import { ANY_VALUE, refuseStoredValue } from './stored-values.ts'
 import { parseText } from './values.ts'
 import { PATCH_KEY } from './spec-patch.ts'
 import { listEnvPaths } from './variables/env-files.ts'
+import { indexBy, getOrCreate } from './maps.ts'
 
 /** Files that the client sends to the cluster before the release. */
 export interface Upload {
@@ -227,14 +228,19 @@ class BuildGraph {
   }
 }
 
+/** Each service without a build asks, so the names are compared only once for each conversion. */
+const buildersByImage = new WeakMap<object, ReadonlyMap<string, readonly string[]>>()
+
 /** Returns the services whose `build` gives an image this name. Those with an inactive profile come last. */
 export function listBuilders(
   conversion: Pick<Conversion, 'stack' | 'file' | 'services'>,
   image: string,
 ): readonly string[] {
-  const all = conversion.file.project.services
-  const names = [...new Set([...conversion.services.keys(), ...all.keys()])]
-  return names.filter((name) => listImageNames(conversion, name).map(toContextName).includes(toContextName(image)))
+  const builders = getOrCreate(buildersByImage, conversion, () => {
+    const names = new Set([...conversion.services.keys(), ...conversion.file.project.services.keys()])
+    return indexBy(names, (name) => listImageNames(conversion, name).map(toContextName))
+  })
+  return builders.get(toContextName(image)) ?? []
 }
 
 /** Without `image`, Compose names an image after the project and the service. */

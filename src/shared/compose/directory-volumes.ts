@@ -9,8 +9,9 @@ import type { Conversion } from './conversion.ts'
 import { holdsDatabase } from './directory-files.ts'
 import { dirname } from './files.ts'
 import { nameOf } from './names.ts'
-import { cleanTarget, isBelow, isEmpty, isInHome, mayBeDirectory, overlap, useVolume } from './project-mounts.ts'
+import { cleanTarget, isEmpty, isInHome, mayBeDirectory, overlap, useVolume } from './project-mounts.ts'
 import type { ProjectDirectory, ProjectMount } from './project-mounts.ts'
+import { indexBy } from './maps.ts'
 
 export interface DirectoryVolume extends ProjectDirectory {
   /** As under `volumes` of the file: `dir-data-db` for `./data/db`. It is the same on every client. */
@@ -21,13 +22,30 @@ export interface DirectoryVolume extends ProjectDirectory {
 
 const WORDS: Readonly<Record<string, string>> = { '..': 'up', '~': 'home' }
 
-const isSameSide = (a: ProjectDirectory, b: ProjectDirectory): boolean => isInHome(a) === isInHome(b)
-export const contains = (outer: ProjectDirectory, inner: ProjectDirectory): boolean =>
-  isSameSide(outer, inner) && isBelow(inner.path, outer.path)
+const keyOf = (directory: ProjectDirectory): string => `${isInHome(directory) ? '~' : ''}${directory.path}`
 
-/** Returns whether one of the mounts can write to files of this mount. */
-const hasWriter = (mount: ProjectMount, mounts: readonly ProjectMount[]): boolean =>
-  mounts.some((other) => !other.isReadOnly && isSameSide(other, mount) && overlap(other.path, mount.path))
+/** Returns the keys of the directories that contain this one. */
+function listOuterKeys({ path, name }: ProjectDirectory): readonly string[] {
+  const outer = { path: dirname(path), name }
+  return path === '/' ? [] : [keyOf(outer), ...listOuterKeys(outer)]
+}
+
+/** Says whether one of its mounts can write to files of a directory. */
+class Writers {
+  readonly #written: ReadonlySet<string>
+  readonly #aroundWritten: ReadonlySet<string>
+
+  constructor(mounts: readonly ProjectMount[]) {
+    const writable = mounts.filter(({ isReadOnly }) => !isReadOnly)
+    this.#written = new Set(writable.map(keyOf))
+    this.#aroundWritten = new Set(writable.flatMap(listOuterKeys))
+  }
+
+  reach(directory: ProjectDirectory): boolean {
+    const key = keyOf(directory)
+    return this.#aroundWritten.has(key) || [key, ...listOuterKeys(directory)].some((each) => this.#written.has(each))
+  }
+}
 
 /** Returns the path of the node that a mount stays, because the stack runs with it. */
 export function findRunningBind({ running }: Conversion, { path, current }: ProjectMount): string | undefined {
@@ -38,21 +56,36 @@ export function findRunningBind({ running }: Conversion, { path, current }: Proj
 
 export class DirectoryVolumes {
   readonly #conversion: Conversion
-  readonly #directories: readonly ProjectMount[]
+  readonly #allWriters: Writers
   /** The mounts of directories that may become volumes. */
-  readonly #mounts: readonly ProjectMount[]
+  readonly #mounts: ReadonlySet<ProjectMount>
+  readonly #mountsByName: ReadonlyMap<string, readonly ProjectMount[]>
+  /** Those among `#mounts`. */
+  readonly #writers: Writers
   readonly #volumes: ReadonlyMap<ProjectMount, DirectoryVolume | undefined>
+  readonly #mountsByVolume: ReadonlyMap<string | undefined, readonly ProjectMount[]>
+  /** By the keys of the directories that contain them. */
+  readonly #innerVolumes: ReadonlyMap<string, readonly DirectoryVolume[]>
 
   constructor(conversion: Conversion, all: readonly ProjectMount[]) {
     this.#conversion = conversion
-    this.#directories = all.filter(mayBeDirectory)
+    const directories = all.filter(mayBeDirectory)
+    this.#allWriters = new Writers(directories)
     // What runs as shipped files stays so, unless the service is to write there.
     const isShipped = ({ current, isReadOnly }: ProjectMount): boolean =>
       current?.Type === 'image' && (isReadOnly || Boolean(current.ImageOptions?.Subpath))
-    this.#mounts = this.#directories.filter(
+    const mounts = directories.filter(
       (mount) => !(isShipped(mount) && this.mayShip(mount)) && findRunningBind(conversion, mount) === undefined,
     )
+    this.#mounts = new Set(mounts)
+    this.#mountsByName = Map.groupBy(mounts, ({ name }) => name)
+    this.#writers = new Writers(mounts)
     this.#volumes = new Map(all.map((mount) => [mount, this.#choose(mount)]))
+    this.#mountsByVolume = Map.groupBy(all, (mount) => this.volumeOf(mount)?.key)
+    this.#innerVolumes = indexBy(
+      all.flatMap((mount) => this.volumeOf(mount) ?? []),
+      listOuterKeys,
+    )
   }
 
   /**
@@ -63,7 +96,7 @@ export class DirectoryVolumes {
   mayShip(mount: ProjectMount): boolean {
     const isDelegated = this.#conversion.file.storedValues !== undefined
     if (!isDelegated || mount.found?.kind !== 'directory') return true
-    return !hasWriter(mount, this.#directories)
+    return !this.#allWriters.reach(mount)
   }
 
   /** Returns undefined if the mount is no volume. */
@@ -73,12 +106,12 @@ export class DirectoryVolumes {
 
   /** Returns the mounts of the volume. */
   mountsOf({ key }: DirectoryVolume): readonly ProjectMount[] {
-    return [...this.#volumes].flatMap(([mount, volume]) => (volume?.key === key ? mount : []))
+    return this.#mountsByVolume.get(key) ?? []
   }
 
   /** Returns the volumes of directories inside this one. */
   listInner(directory: ProjectDirectory): readonly DirectoryVolume[] {
-    const inner = [...this.#volumes.values()].flatMap((each) => (each && contains(directory, each) ? each : []))
+    const inner = this.#innerVolumes.get(keyOf(directory)) ?? []
     return [...new Map(inner.map((each) => [each.key, each])).values()]
   }
 
@@ -106,14 +139,14 @@ export class DirectoryVolumes {
     const enclosing = this.#listEnclosing(mount).map((directory) => this.toVolume(directory))
     const [own] = enclosing
     const running = enclosing.find(({ volume }) => current?.Source === volume)
-    if (!this.#mounts.includes(mount)) return isEmpty(found) || !mount.isReadOnly ? running : undefined
+    if (!this.#mounts.has(mount)) return isEmpty(found) || !mount.isReadOnly ? running : undefined
     // A writer that stays a bind mount has the files that this mount lacks. `findProblem` then names their place.
-    const others = isEmpty(found) ? this.#directories : this.#mounts
-    const isShared = hasWriter(mount, others) || !this.mayShip(mount)
+    const writers = isEmpty(found) ? this.#allWriters : this.#writers
+    const isShared = writers.reach(mount) || !this.mayShip(mount)
     if (!isShared && !isInHome(mount))
       // Files that are only read must not give way to a volume which somebody else has mounted under their name.
       return isEmpty(found) ? (running ?? (own && this.isMounted(own.volume) ? own : undefined)) : undefined
-    const mountsAt = ({ name }: ProjectDirectory) => this.#mounts.filter((other) => other.name === name)
+    const mountsAt = ({ name }: ProjectDirectory) => this.#mountsByName.get(name) ?? []
     const database = enclosing.findIndex((each) => mountsAt(each).some((at) => holdsDatabase(this.#conversion, at)))
     const possible = database < 0 ? enclosing : enclosing.slice(0, database + 1)
     const inUse = enclosing.find((each) => mountsAt(mount).some((at) => at.current?.Source === each.volume))
@@ -135,7 +168,9 @@ export class DirectoryVolumes {
   /** Returns why a mount must not get this volume, which it does not run with yet. */
   findProblem(mount: ProjectMount, volume: DirectoryVolume): string | undefined {
     const { source, entry, current, found } = mount
-    const rival = [...this.#volumes.values()].find((other) => other?.key === volume.key && other.name !== volume.name)
+    const rival = this.mountsOf(volume)
+      .flatMap((each) => this.volumeOf(each) ?? [])
+      .find(({ name }) => name !== volume.name)
     if (rival !== undefined) return `${volume.name} and ${rival.name} would get the same volume; ${useVolume(mount)}`
     if (this.exists(volume)) return undefined
     const replaced = current?.Type === 'volume' ? (current.Source ?? '') : ''
@@ -162,13 +197,14 @@ export class DirectoryVolumes {
 function findFormerDirectory(conversion: Conversion, mount: ProjectMount): string | undefined {
   const { stack, services, running, earlier } = conversion
   const ending = resolvePath('/', mount.name.replace(/^~/, '.'))
-  const written = [...services.values()].flatMap(({ volumes = [] }) => volumes.map(({ source }) => source))
+  const isWritten = (path: string): boolean =>
+    services.values().some(({ volumes = [] }) => volumes.some(({ source }) => source === path))
   const isFormer = (service: string, { Type, Source: source = '', Target, ReadOnly }: Mount): boolean => {
     const target = cleanTarget(Target)
     const isOwn = service === `${stack}_${mount.service}`
     if (Type !== 'bind') return false
     if (source === mount.path || (isOwn && target === mount.target)) return true
-    if (ReadOnly === true || written.includes(source)) return false
+    if (ReadOnly === true || isWritten(source)) return false
     return overlap(source, mount.path) || source.endsWith(ending) || (isOwn && overlap(target, mount.target))
   }
   const [found] = [...running.values(), ...earlier].flatMap(({ name, mounts }) =>

@@ -12,6 +12,7 @@ import {
   type ServiceDependency,
 } from './schema.ts'
 import { mapValues } from './values.ts'
+import { getOrCreate } from './maps.ts'
 
 /** Returns the network that stands for a `network_mode`. With `none` and `bridge`, the service is alone in it. */
 function networkOfMode(
@@ -37,11 +38,23 @@ const networkMode: Rewrite = (service, name, { refuse, warn, isNew }) => {
   return { networks: new Map([[key, {}]]), ...(dropsPorts && { ports: undefined }) }
 }
 
+type Links = NonNullable<ComposeService['links']>
+const knownLinks = new WeakMap<Conversion['services'], ReadonlyMap<string, Links>>()
+
+function listLinksTo(services: Conversion['services'], name: string): Links {
+  const links = getOrCreate(knownLinks, services, () =>
+    Map.groupBy(
+      [...services.values()].flatMap(({ links = [] }) => links),
+      ({ service }) => service,
+    ),
+  )
+  return links.get(name) ?? []
+}
+
 /** Other services reach a container by its `container_name`, and by the names that their `links` give it. */
 const otherNames: Rewrite = (service, name, { file, services, stack, running, report, isNew }) => {
   if (service.network_mode) return undefined
-  const allLinks = [...services.values()].flatMap((other) => other.links ?? [])
-  const linkAliases = allLinks.filter((link) => link.service === name).map(({ alias }) => alias)
+  const linkAliases = listLinksTo(services, name).map(({ alias }) => alias)
   const writtenNames = [service.container_name, ...linkAliases].filter((each) => each !== undefined)
   const aliases = writtenNames.filter((each) => each !== '' && each !== name && each !== `${stack}_${name}`)
   const aliasesOn = (key: string): readonly string[] => {

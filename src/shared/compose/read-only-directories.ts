@@ -24,7 +24,7 @@ export interface ReadOnlyDirectory {
 /**
  * Records its refusals and notes in the conversion. Call it once for each directory.
  *
- * @param mounts all mounts of the project
+ * @param mounts all mounts of the directory
  */
 export function planReadOnlyDirectory(
   conversion: Conversion,
@@ -35,9 +35,7 @@ export function planReadOnlyDirectory(
   const envFiles = listUntrackedEnvFiles(conversion, mount.path).filter((path) => !secrets.includes(path))
   const choice = choose(conversion, mount, envFiles)
   const omitted = choice === 'ship' ? secrets : [...secrets, ...envFiles]
-  const mountPoints = mounts
-    .filter(({ path }) => path === mount.path)
-    .flatMap((each) => listMountPoints(conversion, each))
+  const mountPoints = mounts.flatMap((each) => listMountPoints(conversion, each))
   const { emptied, without } = Object.groupBy(omitted, (path) => (mountPoints.includes(path) ? 'emptied' : 'without'))
   return {
     omissions: { ...(without && { without }), ...(emptied && { emptied }) },
@@ -77,7 +75,7 @@ function findStoredChoice({ running, earlier }: Conversion, { name }: ProjectMou
 
 /** Returns the local paths of the files in a mounted directory over which its service mounts something else. */
 function listMountPoints({ services }: Conversion, { service, path, target }: ProjectMount): readonly string[] {
-  const containers = listContainers(new Map([...services].filter(([name]) => name === service)))
+  const containers = listContainers(new Map([[service, services.get(service) ?? {}]]))
   const entries = containers.flatMap(({ volumes = [], secrets = [], configs = [] }) =>
     [volumes, secrets, configs].flat(),
   )

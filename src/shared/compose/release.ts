@@ -287,7 +287,8 @@ function convert(
   ])
   checkStoredMounts(conversion, uploads)
   const sorted = prepared.toSorted((a, b) => (a.name < b.name ? -1 : 1))
-  const converted = sorted.map((each) => [each.name, toService(conversion, stack, each)] as const)
+  const specsByName = new Map(stack.services.map((spec) => [spec.Name, spec]))
+  const converted = sorted.map((each) => [each.name, toService(conversion, stack, specsByName, each)] as const)
   const request = {
     Services: converted.map(([, service]) => service),
     Networks: stack.networks.map(({ name, external, request }) => ({
@@ -381,11 +382,16 @@ function withEnvChoices(spec: Tree, { envChoices }: ServicePaths): Tree {
   return withPatch(spec, { Labels: { [ENV_CHOICES_LABEL]: [...new Set(envChoices)].join(',') } })
 }
 
-function toService(conversion: Conversion, stack: Stack, prepared: Prepared): ReleaseService {
+function toService(
+  conversion: Conversion,
+  stack: Stack,
+  specsByName: ReadonlyMap<string | undefined, ServiceSpec>,
+  prepared: Prepared,
+): ReleaseService {
   const { name, service, steps, build, shipped } = prepared
   const namespace = conversion.stack
   const specOf = (key: string): ServiceSpec => {
-    const spec = stack.services.find(({ Name }) => Name === `${namespace}_${key}`)
+    const spec = specsByName.get(`${namespace}_${key}`)
     if (spec === undefined) throw new Error(`the service ${key} was prepared, but not converted`)
     return spec
   }

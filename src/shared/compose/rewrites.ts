@@ -6,6 +6,7 @@ import { readText } from './files.ts'
 import { applyTriggers } from './jobs.ts'
 import type { ComposeDeploy, ComposeService } from './schema.ts'
 import { isSame } from './values.ts'
+import { getOrCreate } from './maps.ts'
 
 /** Returns the keys of the service to replace, or undefined if the service does not use the feature. */
 export type Rewrite = (service: ComposeService, name: string, conversion: Conversion) => ComposeService | undefined
@@ -36,15 +37,23 @@ const restartCondition: Rewrite = (service) => {
   return condition === undefined ? undefined : withDeploy(service, { restart_policy: { ...policy, condition } })
 }
 
+const knownAwaited = new WeakMap<Conversion['services'], ReadonlySet<string>>()
+
+/** Returns the services for whose end another one waits. */
+function findAwaited(services: Conversion['services']): ReadonlySet<string> {
+  return getOrCreate(knownAwaited, services, () => {
+    const dependencies = [...services.values()].flatMap((service) => [...(service.depends_on ?? [])])
+    const awaited = dependencies.filter(([, { condition }]) => condition === 'service_completed_successfully')
+    return new Set(awaited.map(([name]) => name))
+  })
+}
+
 /** A service that ends, and for whose end another one waits, is a job. A migration is the usual case. */
 const job: Rewrite = (service, name, { services }) => {
   const { mode, restart_policy: policy } = service.deploy ?? {}
   const restart = policy ? (policy.condition ?? 'any') : (service.restart ?? 'no')
-  const isAwaited = [...services.values()].some(
-    (other) => other.depends_on?.get(name)?.condition === 'service_completed_successfully',
-  )
   const endsAfterSuccess = /^(no|none|on-failure.*)$/.test(restart)
-  if (!isAwaited || mode !== undefined || !endsAfterSuccess) return undefined
+  if (!findAwaited(services).has(name) || mode !== undefined || !endsAfterSuccess) return undefined
   const once = restart === 'no' && { restart_policy: { condition: 'none' } }
   return {
     ...withDeploy(service, { mode: 'replicated-job', ...once }),

@@ -30,10 +30,10 @@ export function routes(
 ): ComposeService | undefined {
   const declared = routingOf(service.labels)
   const labels = service.deploy?.labels
+  if (declared.length === 0 || routingOf(labels).length > 0) return undefined
   // The project's own Traefik reads these labels, and needs the ports of the cluster's proxy.
-  const hasOwnProxy = [...services.values()].some(({ image }) => TRAEFIK_IMAGE.test(image ?? ''))
+  if (services.values().some(({ image }) => TRAEFIK_IMAGE.test(image ?? ''))) return undefined
   const isOff = declared.some(([key, value]) => /^traefik\.enable$/i.test(key) && !/^(t|true|1)$/i.test(value))
-  if (declared.length === 0 || routingOf(labels).length > 0 || hasOwnProxy) return undefined
   // Without a port, the cluster looks at the image.
   const port = isOff ? [] : findPortLabel(service, `${name}-${stack}`, declared)
   return withDeploy(service, {
