@@ -7,16 +7,17 @@ import { noTextDecisions } from './scripts/text-rules.js'
 
 /** Code without clock, randomness or I/O. */
 const PURE = [
-  'src/shared/{access,causes,compose,disk,dockerfile,ipam,memory,syntax,volumes}/*.ts',
+  'src/shared/{access,causes,compose,constraint,disk,dockerfile,ipam,memory,syntax,validation,volumes}/*.ts',
   'src/shared/networks/!(public-address).ts',
   'src/shared/releases/!(consent).ts',
+  'src/shared/automation/!(schedule-policy).ts',
   'src/shared/compose/variables/*.ts',
   'src/shared/syntax/template/*.ts',
   'src/monitoring/alerts/{ledger,messages,targets}.ts',
   'src/shared/problems/*.ts',
   'src/shared/risks/**/*.ts',
   'src/shared/http-routes/**/*.ts',
-  'src/manager/{constraint,placement}/*.ts',
+  'src/manager/placement/*.ts',
   'src/manager/history/!(recorder).ts',
   'src/manager/machines/!(index).ts',
   'src/manager/raft/core/**/*.ts',
@@ -142,7 +143,7 @@ const TRANSLATORS = {
   'src/ingress/haproxy/launcher.ts': 'HAProxy',
   'src/machines/preflight/{firewall,kernel,limits,ports}.ts': 'nft, iptables, ip, sh and /proc',
   'src/runtime/confined/memory.ts': 'Go, rsync, coreutils, xz and Node.js, when they run out of memory',
-  'src/manager/automation/schedule-policy.ts': 'the parser of cron expressions',
+  'src/shared/automation/schedule-policy.ts': 'the parser of cron expressions',
   'src/manager/rpc/{leader-proxy,status}.ts': 'grpc-js',
   'src/monitoring/alerts/deliver.ts': 'OpenSSL',
   'src/runtime/layers/extract.ts': 'bwrap',

@@ -14,6 +14,7 @@ export const CORE = [
   'shared/api-types',
   'shared/base',
   'shared/causes',
+  'shared/constraint',
   'shared/disk',
   'shared/dockerfile',
   'shared/ipam',
@@ -23,10 +24,10 @@ export const CORE = [
   'shared/service-spec',
   'shared/syntax',
   'shared/tar',
+  'shared/validation',
   'shared/volumes',
   'manager/allocator',
   'manager/ca',
-  'manager/constraint',
   'manager/control',
   'manager/dispatcher',
   'manager/estimates',
@@ -77,7 +78,7 @@ export const FEATURES = {
   'Replicated volumes': ['shared/replication', 'manager/replication', 'data/replication'],
   'Backups and restore points': ['manager/backup', 'data/backup', 'data/points', 'data/history', 'api/routes/backups'],
   'Database upgrades': ['data/databases'],
-  Automation: ['manager/automation'],
+  Automation: ['shared/automation', 'manager/automation'],
   Monitoring: ['shared/problems', 'manager/history', 'manager/control/status', 'monitoring', 'api/routes/monitoring'],
   'Upgrades and reboots': [
     'manager/machines',
@@ -122,7 +123,6 @@ export const FEATURE_IMPORTS = {
     'manager/control/http/http.ts',
   ],
   'manager/control/streams.ts': ['manager/history/index.ts'],
-  'manager/control/validate/replicated-mounts.ts': ['shared/replication/index.ts'],
   'manager/control/versions.ts': ['manager/history/index.ts'],
   'manager/control/volumes.ts': ['manager/backup/index.ts'],
   'manager/dispatcher/assignments/board.ts': ['manager/dispatcher/assignments/http-channel.ts'],
@@ -141,6 +141,7 @@ export const FEATURE_IMPORTS = {
   'manager/volumes/failovers.ts': ['shared/replication/index.ts'],
   'manager/volumes/operations.ts': ['shared/replication/index.ts'],
   'runtime/image/spare-images.ts': ['shared/releases/built-images.ts'],
+  'shared/validation/replicated-mounts.ts': ['shared/replication/options.ts'],
   'worker/network/cluster-state.ts': ['ingress/contract.ts'],
 }
 
@@ -196,8 +197,11 @@ const SIBLINGS = {
     cli: [
       'shared/base',
       'shared/api-types',
+      'shared/automation',
       'shared/causes',
+      'shared/service-spec',
       'shared/syntax',
+      'shared/validation',
       'shared/compose',
       'shared/dockerfile',
       'shared/http-routes',
@@ -209,6 +213,8 @@ const SIBLINGS = {
       'stacks/file-trees',
       'machines/scripts.ts',
       'machines/preflight',
+      'api/convert/networks.ts',
+      'api/convert/releases.ts',
       'api/dashboard',
     ],
     daemon: [
@@ -239,12 +245,15 @@ const SIBLINGS = {
     releases: ['base', 'api-types'],
     volumes: ['base'],
     replication: ['base', 'volumes'],
-    'http-routes': ['base', 'api-types'],
+    'http-routes': ['base', 'api-types', 'service-spec/lookups.ts'],
     peer: ['base', 'api-types', 'volumes'],
     dockerfile: ['base', 'api-types', 'syntax'],
     risks: ['base', 'api-types', 'releases', 'volumes'],
     compose: ['base', 'api-types', 'dockerfile', 'releases', 'risks', 'syntax'],
     'service-spec': ['base', 'api-types', 'causes', 'syntax'],
+    constraint: ['base', 'ipam', 'syntax'],
+    validation: ['base', 'api-types', 'constraint', 'ipam', 'networks', 'replication', 'service-spec', 'volumes'],
+    automation: ['base', 'http-routes', 'service-spec', 'syntax'],
     access: ['base', 'api-types', 'causes', 'http-routes', 'releases', 'service-spec', 'syntax', 'volumes'],
     problems: ['base', 'api-types', 'causes', 'ipam', 'releases', 'service-spec', 'volumes'],
   },
@@ -253,17 +262,16 @@ const SIBLINGS = {
     raft: [],
     store: [],
     rpc: [],
-    constraint: [],
     facts: ['store'],
     loop: ['store'],
-    placement: ['store', 'facts', 'constraint'],
+    placement: ['store', 'facts'],
     volumes: ['store', 'facts', 'loop', 'placement', 'rpc'],
     'http-routes': ['store', 'facts', 'volumes'],
     'task-rules': ['store', 'facts', 'http-routes', 'placement', 'volumes'],
     access: ['store', 'facts', 'task-rules'],
     identity: ['store', 'facts', 'task-rules', 'volumes'],
-    orchestrator: ['store', 'facts', 'loop', 'access', 'constraint', 'placement', 'task-rules', 'volumes'],
-    scheduler: ['store', 'facts', 'loop', 'constraint', 'identity', 'placement', 'task-rules', 'volumes'],
+    orchestrator: ['store', 'facts', 'loop', 'access', 'placement', 'task-rules', 'volumes'],
+    scheduler: ['store', 'facts', 'loop', 'identity', 'placement', 'task-rules', 'volumes'],
     estimates: ['store', 'facts', 'loop', 'placement', 'task-rules'],
     automation: ['store', 'facts', 'loop', 'http-routes', 'rpc', 'task-rules'],
     allocator: ['store', 'facts', 'loop', 'http-routes', 'identity', 'rpc', 'task-rules'],
@@ -290,7 +298,6 @@ const SIBLINGS = {
       'backup',
       'stacks/images',
       'ca',
-      'constraint',
       'forecast',
       'history',
       'identity',
@@ -353,13 +360,35 @@ const SIBLINGS = {
 /** Directories that are built on top of their parent. The rest of the parent does not know them. */
 const ON_TOP = ['engine/build', 'engine/plugins', 'api/dashboard']
 
+/** `compose config -q` reads a release as the API does. */
+const RELEASE_READERS = [
+  'json',
+  'networks',
+  'payloads',
+  'read',
+  'release-builds',
+  'releases',
+  'services',
+  'task-settings',
+].map((name) => `api/convert/${name}.ts`)
+const RELEASE_READER_IMPORTS = [
+  ...RELEASE_READERS,
+  'shared',
+  'overlay/contract.ts',
+  'overlay/plan/endpoint-options.ts',
+  'runtime/log/driver.ts',
+  'runtime/spec/capabilities.ts',
+]
+
 /**
- * Directories that the client loads too, with all that they may import. They must not bring the daemon's code along.
+ * Directories and files that the client loads too, with all that they may import. They must not bring the daemon's code
+ * along.
  */
 const IN_CLIENT = {
   'api/dashboard': ['shared/base', 'shared/api-types', 'api/status.ts', 'api/web-socket.ts'],
   'stacks/file-trees': ['shared/base', 'shared/api-types', 'shared/compose', 'shared/dockerfile'],
   'machines/preflight': ['shared/base'],
+  ...Object.fromEntries(RELEASE_READERS.map((file) => [file, RELEASE_READER_IMPORTS])),
 }
 
 const isIn = (path, directory) => directory === '' || path === directory || path.startsWith(`${directory}/`)

@@ -1,5 +1,5 @@
 import type { Node } from '../../proto/gen/objects.ts'
-import { matchesConstraint, parseConstraint } from '../../src/manager/constraint/index.ts'
+import { matchesConstraint, parseConstraint } from '../../src/shared/constraint/index.ts'
 
 /** Returns true if the node satisfies all expressions of `--constraint`. */
 export function meetsConstraints(expressions: readonly string[], node: Node): boolean {

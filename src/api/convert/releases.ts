@@ -4,10 +4,10 @@ import { DesiredStack, RebuildPolicy } from '../../../proto/gen/releases.ts'
 import type * as Json from '../../shared/api-types/releases.ts'
 import { MAX_RELEASE_SERVICES } from '../../shared/api-types/releases.ts'
 import { invalidArgument, naming } from '../../shared/base/errors.ts'
-import { readFields } from '../fields/index.ts'
 import { configSpecFromJson, secretSpecFromJson } from './payloads.ts'
 import { toBuilds } from './release-builds.ts'
-import { serviceSpecFromJson } from './services.ts'
+import { readServiceFields, serviceSpecFromJson } from './services.ts'
+import { checkTaskSettings } from './task-settings.ts'
 
 const CONDITIONS: Readonly<Record<Json.ReleaseDependency['Condition'], DependencyCondition>> = {
   'in-order': DependencyCondition.IN_ORDER,
@@ -21,6 +21,8 @@ const REBUILD_POLICIES = {
   missing: RebuildPolicy.MISSING,
   never: RebuildPolicy.NEVER,
 } as const
+/** A call to the leader may have 4 MiB, and the digests and networks are still to come. */
+const MAX_REQUEST_BYTES = 3.5 * 2 ** 20
 const MAX_COMMIT_LENGTH = 100
 /** The planner compares each with all builds. */
 const MAX_SHIPPED_MOUNTS = 1_000
@@ -76,6 +78,22 @@ export function desiredStackFromJson(stack: string, sent: Json.SentRelease, vers
   }
 }
 
+/** @throws invalid-argument `bad-release`; the errors of `checkTaskSettings` */
+export function checkDesiredStack(desired: DesiredStack): void {
+  for (const { name, spec } of desired.services)
+    naming(`service ${name}`, () => spec?.task && checkTaskSettings(spec.task))
+  if (sumLengths(desired) > MAX_REQUEST_BYTES || DesiredStack.encode(desired).finish().length > MAX_REQUEST_BYTES)
+    throw badRelease('Secrets and Configs', 'may have 3.5 MiB together with the specs; put large files into an image')
+}
+
+/**
+ * Adds up the texts and bytes in a message. Many services can share one long login or name, which encoding would copy.
+ */
+function sumLengths(value: unknown): number {
+  if (typeof value === 'string' || value instanceof Uint8Array) return value.length
+  return Object.values(Object(value) as object).reduce<number>((sum, each) => sum + sumLengths(each), 0)
+}
+
 const toShortLine = (text: string | undefined): string | undefined =>
   text?.slice(0, MAX_COMMIT_LENGTH).replaceAll(/\p{C}/gu, ' ')
 
@@ -108,7 +126,7 @@ function toServices(
   const toEntry = (json: unknown): ReleaseService =>
     naming(`service ${String(Spec['Name'])}`, () => {
       const spec = withLogin(serviceSpecFromJson(json, { version, registryAuth: '', generateName: () => '' }), logins)
-      const fields = readFields('POST /services/create', json, version)
+      const fields = readServiceFields(json, version)
       const has = (config: string, key: string): boolean => isObject(fields[config]) && Boolean(fields[config][key])
       const name = spec.annotations?.name ?? ''
       const hasOrder = has('UpdateConfig', 'Order')

@@ -44,6 +44,10 @@ export interface SpecContext {
   readonly current?: ServiceSpec
 }
 
+/** Returns the known fields of a spec, as they were sent. @throws as `serviceSpecFromJson` */
+export const readServiceFields = (body: unknown, version: number): Readonly<Record<string, unknown>> =>
+  TREE.read(body, version)
+
 /** @throws invalid-argument; the fact `field` names the field */
 export function serviceSpecFromJson(body: unknown, context: SpecContext): ServiceSpec {
   const { version, current } = context

@@ -1,10 +1,7 @@
 /** The routes `/services`: list, create, inspect, update, webhook, remove, logs. */
-import type { ServiceSpec, TaskSpec } from '../../../proto/gen/objects.ts'
+import type { ServiceSpec } from '../../../proto/gen/objects.ts'
 import { nameOf } from '../../shared/service-spec/lookups.ts'
 import { hasCode, invalidArgument, permissionDenied } from '../../shared/base/errors.ts'
-import { endpointOptions } from '../../overlay/plan/endpoint-options.ts'
-import { planLog } from '../../runtime/log/index.ts'
-import { ALL_CAPABILITIES, planCapabilities } from '../../runtime/spec/index.ts'
 import { withDefaults } from '../../shared/service-spec/defaults.ts'
 import { WEBHOOK_PATH, type ServiceCreateResponse, type ServiceUpdateResponse } from '../../shared/api-types/swarm.ts'
 import type { ServiceVersion } from '../../shared/api-types/history.ts'
@@ -14,6 +11,7 @@ import { ownRoute, type RouteCall } from '../own-route.ts'
 import { writeClusterLogs, type ClusterLogDeps } from './cluster-logs.ts'
 import { listRequest, requiredBody, parseVersion } from './cluster-requests.ts'
 import type { PinnedSpec, PinRequest } from './image-pinning.ts'
+import { checkTaskSettings } from '../convert/task-settings.ts'
 
 export interface ServiceRouteDeps extends ClusterLogDeps {
   /** Adds digests to the images of a spec. @param current the current spec, for an update */
@@ -176,18 +174,4 @@ async function explainingLocalNetworks<T>(deps: ServiceRouteDeps, act: () => Pro
       { cause: error },
     )
   }
-}
-
-/**
- * Refuses settings that every node would refuse, so that the user learns of them immediately. It skips checks that
- * depend on the machine, because another node may have features that this one lacks.
- * @throws invalid-argument `unknown-log-driver`, `bad-log-option`, `unknown-capability`
- */
-export function checkTaskSettings(task: TaskSpec): void {
-  for (const { driverOptions } of task.networks) endpointOptions(driverOptions)
-  // Without a name, each node uses its own default driver.
-  if (task.logDriver !== undefined && task.logDriver.name !== '') planLog(task.logDriver.name, task.logDriver.options)
-  if (task.runtime?.$case !== 'container') return
-  const { capabilityAdd, capabilityDrop } = task.runtime.value
-  planCapabilities({ privileged: false, add: capabilityAdd, drop: capabilityDrop }, ALL_CAPABILITIES)
 }

@@ -19,5 +19,5 @@
  */
 export { IpamQueries } from './ipam-queries.ts'
 export { createAllocator } from './loop.ts'
-export { PREDEFINED_LABEL, findIngress } from './networks.ts'
+export { findIngress } from './networks.ts'
 export { needsIngress } from './services.ts'

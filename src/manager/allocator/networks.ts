@@ -18,9 +18,8 @@ import {
 } from '../../shared/ipam/index.ts'
 import { defineSelection, type ReadView } from '../store/index.ts'
 import { FIRST_VNI, LAST_VNI } from './allocations.ts'
+import { PREDEFINED_LABEL } from '../../shared/networks/predefined.ts'
 
-/** Marks networks of the nodes (bridge, host) that services can use. Users cannot set this label. */
-export const PREDEFINED_LABEL = 'com.docker.swarm.predefined'
 /** Marks the ingress network, as dockerd does. */
 const INTERNAL_LABEL = 'com.docker.swarm.internal'
 export const VNI_OPTION = 'com.docker.network.driver.overlay.vxlanid_list'

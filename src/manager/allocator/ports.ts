@@ -13,8 +13,8 @@ import {
   isHeldByProxy,
   listPublishers,
   listRivals,
-  toPortKey,
 } from '../facts/published-ports.ts'
+import { toPortKey } from '../../shared/service-spec/ports.ts'
 import type { ReadView } from '../store/contract.ts'
 import type { Allocations } from './allocations.ts'
 

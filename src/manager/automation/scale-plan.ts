@@ -5,7 +5,7 @@
  * stays below 90 %. And the service keeps the largest number that it needed during the last quiet period.
  */
 import { formatMebibytes } from '../../shared/base/units.ts'
-import { METRICS, type Metric, type ScalePolicy } from './scale-policy.ts'
+import { METRICS, type Metric, type ScalePolicy } from '../../shared/automation/scale-policy.ts'
 
 /** The sums over all nodes and tasks of a service. */
 export type Load = Readonly<Record<Metric, number>> & {

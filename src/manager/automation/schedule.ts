@@ -6,9 +6,9 @@ import { MAX_CONCURRENT_RUNS } from '../../shared/base/cluster-defaults.ts'
 import { TaskState, type ScheduleStatus, type Service, type Task } from '../../../proto/gen/objects.ts'
 import { effectiveMode, isAutomationPaused, nextSpecVersion, isForcedUpdate } from '../facts/service-state.ts'
 import type { ReadView } from '../store/index.ts'
-import { parsePolicies } from './policy.ts'
+import { parsePolicies } from '../../shared/automation/policy.ts'
 import { isUpdating, PolicyLoop, type Decide, type PolicyLoopComponents } from './policy-loop.ts'
-import { SCHEDULE, type SchedulePolicy, type Times } from './schedule-policy.ts'
+import { SCHEDULE, type SchedulePolicy, type Times } from '../../shared/automation/schedule-policy.ts'
 
 type Scheduled = Service & { readonly schedule: ScheduleStatus }
 

@@ -6,7 +6,7 @@ import { isBeingReleased, listOneOffTasks } from '../facts/service-state.ts'
 import type { ReadView } from '../store/index.ts'
 import { staysFinished } from '../task-rules/exit-marks.ts'
 import { findFailedRun, stateOf } from '../task-rules/task-life.ts'
-import { parsePolicies } from './policy.ts'
+import { parsePolicies } from '../../shared/automation/policy.ts'
 
 export interface SleepGroup {
   /** One of its services has a route, so a request can wake it. */

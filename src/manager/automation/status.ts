@@ -9,9 +9,9 @@ import {
 } from '../../../proto/gen/objects.ts'
 import { isInFuture } from '../../shared/base/dates.ts'
 import { isJobMode } from '../facts/service-state.ts'
-import { parsePolicies } from './policy.ts'
-import type { ScalePolicy } from './scale-policy.ts'
-import type { SchedulePolicy } from './schedule-policy.ts'
+import { parsePolicies } from '../../shared/automation/policy.ts'
+import type { ScalePolicy } from '../../shared/automation/scale-policy.ts'
+import type { SchedulePolicy } from '../../shared/automation/schedule-policy.ts'
 
 /** Returns the same object if nothing changes. */
 export function withStatuses(service: Service, nowMs: number): Service {

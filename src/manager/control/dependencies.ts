@@ -10,9 +10,10 @@ import { invalidArgument } from '../../shared/base/errors.ts'
 import { describeReservation } from '../../shared/releases/reservations.ts'
 import { findDownStack } from '../facts/down-stacks.ts'
 import type { ReadView } from '../store/contract.ts'
-import { canShare, findAllocatedMode, listPublishers, publishedBy, toPortKey } from '../facts/published-ports.ts'
+import { findAllocatedMode, listPublishers, publishedBy } from '../facts/published-ports.ts'
+import { canShare, toPortKey } from '../../shared/service-spec/ports.ts'
 import { find } from './references.ts'
-import { badField } from './refusals.ts'
+import { badField } from '../../shared/validation/bad-field.ts'
 
 /** Returns the networks with names replaced by ids. */
 export function resolveNetworks(

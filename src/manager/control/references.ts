@@ -1,7 +1,8 @@
 /** Finds objects by id, name, or the beginning of an id. */
 import type { Config, Network, Node, Secret, Service, Task } from '../../../proto/gen/objects.ts'
 import type { ReadView } from '../store/contract.ts'
-import { ambiguous, badField, missing } from './refusals.ts'
+import { ambiguous, missing } from './refusals.ts'
+import { badField } from '../../shared/validation/bad-field.ts'
 
 interface Named {
   readonly node: Node

@@ -4,10 +4,7 @@ import { alreadyExists, failedPrecondition, invalidArgument, notFound } from '..
 import { ownerOf } from '../../shared/base/stack-labels.ts'
 import type { ReadView } from '../store/contract.ts'
 
-/** Returns an error for an invalid field. `field` is its path in the Engine API's JSON. */
-export function badField(field: string, message: string, hint?: string): Error {
-  return invalidArgument('bad-spec', message, { facts: { field }, ...(hint && { hint }) })
-}
+export { badField } from '../../shared/validation/bad-field.ts'
 
 export function missing(kind: string, reference: string): Error {
   return notFound(`${kind}-not-found`, `${kind} ${reference} not found`, { facts: { reference } })

@@ -5,7 +5,7 @@ import { REPLICATED } from '../../shared/volumes/drivers.ts'
 import type { WriteView } from '../store/index.ts'
 import { findMountedVolumes, listNamedMounts } from '../volumes/mount-drivers.ts'
 import { driverOfMount, servicesUsing } from '../volumes/mounts.ts'
-import { validateReplicatedOptions } from './validate/replicated-mounts.ts'
+import { validateReplicatedOptions } from '../../shared/validation/replicated-mounts.ts'
 
 /**
  * Gives each replicated volume the options that this change of the service sets or removes. Other options stay, because

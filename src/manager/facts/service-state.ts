@@ -1,7 +1,6 @@
 /** Derives facts from a stored service, in the same way for all loops and the control API. Pure. */
 import {
   ReleaseOrigin,
-  type ContainerSpec,
   type Service,
   type ServiceMode,
   type ServiceSpec,
@@ -13,6 +12,7 @@ import { ownerOf, STACK_LABEL } from '../../shared/base/stack-labels.ts'
 import { hasRunEnded } from '../../shared/service-spec/runs.ts'
 import { isPreview } from './previews.ts'
 import type { ReadView } from '../store/contract.ts'
+import { containerOf, isJobMode } from '../../shared/service-spec/lookups.ts'
 
 /**
  * Returns the mode in which the service runs. It is the mode of the spec, with three exceptions: the autoscaler sets
@@ -55,9 +55,6 @@ export function isAutomationPaused(view: ReadView): boolean {
   return view.cluster()?.automationPaused === true
 }
 
-/** With the value `never`, the tasks of a service are not moved for memory, nor rebalanced. */
-export const TASK_MOVE_LABEL = 'essaim.task.move'
-
 /** Returns true if tasks may be moved or killed when a node is short of memory. */
 export function mayRelievePressure(view: ReadView): boolean {
   const { maintenance, spec } = view.cluster() ?? {}
@@ -65,14 +62,7 @@ export function mayRelievePressure(view: ReadView): boolean {
   return !isUpgrading && spec?.noPressureRelief !== true
 }
 
-export function containerOf(spec: ServiceSpec | undefined): ContainerSpec | undefined {
-  return spec?.task?.runtime?.$case === 'container' ? spec.task.runtime.value : undefined
-}
-
-export function isJobMode(spec: ServiceSpec | undefined): boolean {
-  const mode = spec?.mode?.mode?.$case
-  return mode === 'replicatedJob' || mode === 'globalJob'
-}
+export { containerOf, isJobMode }
 
 export type OneOffTask = Task & { readonly oneOff: NonNullable<Task['oneOff']> }
 

@@ -8,7 +8,7 @@ import { hasPlugin } from '../../shared/service-spec/plugin-names.ts'
 import { REPLICATED } from '../../shared/volumes/drivers.ts'
 import { cidrTextsOverlap } from '../../shared/ipam/index.ts'
 import { imageArchitecture } from '../../shared/syntax/architecture.ts'
-import { matchesConstraint } from '../constraint/index.ts'
+import { matchesConstraint } from '../../shared/constraint/index.ts'
 import { availableOf, demandOn, devicesAmong, NO_FREE_RESOURCES, type FreeResources } from './generic-resources.ts'
 import { toRequirement, type Requirement } from './requirement.ts'
 

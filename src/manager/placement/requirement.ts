@@ -2,7 +2,7 @@
 import { MountType, PublishMode, type GenericResource, type Task } from '../../../proto/gen/objects.ts'
 import { requestsAmong, type RequestedDevices } from '../../shared/base/device-requests.ts'
 import { unlessMalformed } from '../../shared/base/errors.ts'
-import { parseConstraint, type Constraint } from '../constraint/index.ts'
+import { parseConstraint, type Constraint } from '../../shared/constraint/index.ts'
 import { toDeclaredResources, type DeclaredResources } from './footprint.ts'
 
 export interface Requirement extends DeclaredResources {

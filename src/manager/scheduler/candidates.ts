@@ -7,7 +7,7 @@
  * many tasks use the list.
  */
 import { listConditions, findBlockingCondition } from '../../shared/causes/conditions.ts'
-import { nodeAttribute } from '../constraint/index.ts'
+import { nodeAttribute } from '../../shared/constraint/index.ts'
 import { Branch } from './branches.ts'
 import {
   checksFor,

@@ -14,4 +14,3 @@
  */
 export { SchedulerCore, type Decisions } from './core.ts'
 export { createScheduler } from './loop.ts'
-export { strategyNames } from './strategies.ts'

@@ -2,7 +2,7 @@
  * Finds the best node for one task with a single pass over the nodes. The result is the same as with the candidate
  * list, which does not need to be built.
  */
-import { nodeAttribute } from '../constraint/index.ts'
+import { nodeAttribute } from '../../shared/constraint/index.ts'
 import type { NodeEntry, NodeTable } from './node-table.ts'
 
 export interface ScanQuery {

@@ -1,5 +1,6 @@
 /** Placement strategies. Each ranks the nodes that passed the filters. */
 import type { Footprint } from '../placement/index.ts'
+import { isStrategyName, type StrategyName } from '../../shared/service-spec/strategies.ts'
 
 /** Facts about a node. CPU is in nanocores (10⁻⁹ of a core), and memory in bytes. */
 export interface NodeLoad {
@@ -146,18 +147,9 @@ function penaliseReplicas(tasks: number, { hasReservation, replicas, nodesInUse,
   return nodesInUse < Math.min(AVAILABILITY_NODES, replicas) ? HAS_REPLICA : 0
 }
 
-/** To add a strategy, add a row here. */
-const STRATEGIES: ReadonlyMap<string, Strategy> = new Map([
-  ['binpack', binpack],
-  ['spread', spread],
-  ['pack', pack],
-])
-
-export function strategyNames(): readonly string[] {
-  return [...STRATEGIES.keys()]
-}
+const STRATEGIES: Readonly<Record<StrategyName, Strategy>> = { binpack, spread, pack }
 
 /** Returns the strategy with this name. Returns the default for '' and for a name written by a newer manager. */
 export function strategyNamed(name: string): Strategy {
-  return STRATEGIES.get(name) ?? binpack
+  return isStrategyName(name) ? STRATEGIES[name] : binpack
 }

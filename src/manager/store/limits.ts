@@ -1,16 +1,7 @@
 /** Limits of the store, and what happens when each is exceeded. */
+import { MAX_TRANSACTION_BYTES, MAX_TRANSACTION_CHANGES } from '../../shared/base/limits.ts'
 
-/**
- * Limit of changes per transaction. Larger ones fail with `transaction-too-large`. The same as in swarm; it keeps the
- * time to apply an entry below a few milliseconds.
- */
-export const MAX_TRANSACTION_CHANGES = 200
-
-/**
- * Limit of encoded bytes per transaction. Larger ones fail with `transaction-too-large`. The largest config (1,024,000
- * bytes) fits.
- */
-export const MAX_TRANSACTION_BYTES = 1024 * 1024
+export { MAX_TRANSACTION_BYTES, MAX_TRANSACTION_CHANGES }
 
 export interface TransactionLimits {
   readonly changes: number

@@ -3,13 +3,8 @@ import { MountType, PublishMode, RestartCondition, type Service, type Task } fro
 import type { ReadView } from '../store/index.ts'
 import { resolvePath } from '../../shared/base/clean-path.ts'
 import { isTimeZonePath } from '../../shared/volumes/harmless-mounts.ts'
-import {
-  containerOf,
-  effectiveMode,
-  isBeingReleased,
-  TASK_MOVE_LABEL,
-  isOnHostNetwork,
-} from '../facts/service-state.ts'
+import { containerOf, effectiveMode, isBeingReleased, isOnHostNetwork } from '../facts/service-state.ts'
+import { TASK_MOVE_LABEL } from '../../shared/service-spec/labels.ts'
 import { isPaused, isUpdating } from './update-status.ts'
 import { keepsData, runsDatabase } from '../volumes/index.ts'
 import { findChosenCondition } from './servers.ts'

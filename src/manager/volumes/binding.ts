@@ -23,7 +23,6 @@ import {
   findNameOn,
   GLOBAL_SLOT,
   mountsVolume,
-  MOVE_LABEL,
   nameOfNode,
   serviceNameOf,
   slotsClaiming,
@@ -31,6 +30,7 @@ import {
   withClaim,
   type VolumeUser,
 } from './mounts.ts'
+import { MOVE_LABEL } from '../../shared/service-spec/labels.ts'
 import { destinationOf, isHeld, newVolume } from './operations.ts'
 import { findHomeDirectory } from './places.ts'
 import { findInheritance } from './renames.ts'

@@ -1,10 +1,9 @@
 /** Describes the volume drivers whose volumes the leader tracks. The leader does not track volumes of plugins. */
 import type { Driver, Volume } from '../../../proto/gen/objects.ts'
 import { REPLICATED } from '../../shared/volumes/drivers.ts'
+import { isTracked } from '../../shared/volumes/tracked-mounts.ts'
 
 export interface DriverTraits {
-  /** Returns false if the data of a volume with these options may be outside the node, as with NFS. */
-  tracks(options: Readonly<Record<string, string>>): boolean
   /** If true, the name means one volume in the whole cluster, and all tasks that mount it run on its node. */
   readonly oneForCluster: boolean
   /** Returns the nodes to which the volume can move fastest. */
@@ -19,7 +18,6 @@ const findCurrentReplicas = ({ replication }: Volume): readonly string[] =>
   replication?.copies.filter(({ current }) => current).map(({ nodeId }) => nodeId) ?? []
 
 const REPLICATED_TRAITS: DriverTraits = {
-  tracks: () => true,
   oneForCluster: true,
   preferredNodes: findCurrentReplicas,
   hasReplica: (volume) => findCurrentReplicas(volume).length > 0,
@@ -30,7 +28,7 @@ const REPLICATED_TRAITS: DriverTraits = {
 }
 
 const DRIVERS = new Map<string, DriverTraits>([
-  ['local', { tracks: (options) => Object.keys(options).length === 0, oneForCluster: false }],
+  ['local', { oneForCluster: false }],
   [REPLICATED, REPLICATED_TRAITS],
 ])
 
@@ -38,6 +36,5 @@ const DRIVERS = new Map<string, DriverTraits>([
  * Returns the driver's traits, or undefined if the cluster does not track volumes with this driver and these options.
  */
 export function traitsOf(driver: Driver | undefined): DriverTraits | undefined {
-  const traits = DRIVERS.get(driver?.name ?? '')
-  return traits?.tracks(driver?.options ?? {}) === true ? traits : undefined
+  return driver && isTracked(driver) ? DRIVERS.get(driver.name) : undefined
 }

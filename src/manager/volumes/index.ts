@@ -13,9 +13,10 @@ export { hasRemoteDatabase, hasSharedLabel, keepExistingSharing, needsStopFirst,
 export { describeStranding, listDisplaced } from './displaced.ts'
 export { expectsFailover } from './failovers.ts'
 export { findVolume, toVolumeReference } from './find.ts'
-export { keepsData, trackedMounts, writableMounts, MOVE_LABEL } from './mounts.ts'
+export { keepsData, trackedMounts, writableMounts } from './mounts.ts'
+export { MOVE_LABEL } from '../../shared/service-spec/labels.ts'
 export { abortOperation } from './operations.ts'
-export { POINTS_LABEL } from './origin.ts'
+export { POINTS_LABEL } from '../../shared/service-spec/labels.ts'
 export {
   endPointOrder,
   findPointObstacle,

@@ -1,7 +1,8 @@
 /** Decides when a slot may leave its data behind, and start with an empty volume. Pure. */
 import { NodeState, TaskState, type Service, type Volume } from '../../../proto/gen/objects.ts'
 import { volumeKeys, type WriteView, type ReadView } from '../store/index.ts'
-import { MOVE_LABEL, movePolicyOf, slotsClaiming } from './mounts.ts'
+import { movePolicyOf, slotsClaiming } from './mounts.ts'
+import { MOVE_LABEL } from '../../shared/service-spec/labels.ts'
 import { listPlaces, withPermissionToLeave } from './places.ts'
 
 /** At most this many volumes get the permission, because the changes must fit into the service update's transaction. */

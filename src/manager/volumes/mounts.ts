@@ -2,7 +2,6 @@
 import {
   MountType,
   TaskState,
-  type Driver,
   type Mount,
   type Node,
   type Service,
@@ -14,15 +13,11 @@ import { hasCode } from '../../shared/base/errors.ts'
 import { expandTemplate } from '../../shared/service-spec/templates.ts'
 import { isHalted } from '../../shared/service-spec/stops.ts'
 import { volumeKeys, type ReadView } from '../store/index.ts'
-import { traitsOf } from './drivers.ts'
+import { driverOfMount, mountsOf, trackedMounts } from '../../shared/volumes/tracked-mounts.ts'
+import { MOVE_LABEL } from '../../shared/service-spec/labels.ts'
 
-/**
- * The label that controls automatic moves. Its values are:
- * - `never`, on a service or a volume: the volume does not move automatically.
- * - `cache`, on a service: its tasks may always leave their data behind.
- * - `empty`, on a service: its tasks may leave their data behind once. See leaving.ts.
- */
-export const MOVE_LABEL = 'essaim.volume.move'
+export { driverOfMount, trackedMounts }
+
 /** The slot number that all tasks of a global service have. */
 export const GLOBAL_SLOT = 0
 
@@ -47,28 +42,6 @@ export const movePolicyOf = (service: Service | undefined): string | undefined =
 
 export function toUser({ id, spec }: Service, slot: number): VolumeUser {
   return { serviceId: id, serviceAnnotations: spec?.annotations, slot, spec: spec?.task }
-}
-
-export function driverOfMount({ volume }: Mount): Driver {
-  const name = volume?.driverName ?? ''
-  return { name: name === '' ? 'local' : name, options: volume?.driverOptions ?? {} }
-}
-
-const mountsOf = (spec: TaskSpec | undefined): readonly Mount[] =>
-  spec?.runtime?.$case === 'container' ? spec.runtime.value.mounts : []
-
-/**
- * Returns the mounts of volumes that the cluster tracks. A volume is not tracked if its name template contains the
- * task's id or name, or the node's platform.
- */
-export function trackedMounts(spec: TaskSpec | undefined): readonly Mount[] {
-  return mountsOf(spec).filter(
-    (mount) =>
-      mount.type === MountType.VOLUME &&
-      mount.source !== '' &&
-      !/\.Task\.(ID|Name)|\.Node\.Platform/.test(mount.source) &&
-      traitsOf(driverOfMount(mount)) !== undefined,
-  )
 }
 
 /** Returns true if the service's tasks must run where their data is. */

@@ -9,16 +9,8 @@ import { volumeKeys, type ReadView, type WriteView } from '../store/index.ts'
 import { traitsOf } from './drivers.ts'
 import { mayLeaveData } from './leaving.ts'
 import { findSparingCluster, listPeerNodes } from './members.ts'
-import {
-  GLOBAL_SLOT,
-  mountsVolume,
-  MOVE_LABEL,
-  movePolicyOf,
-  nameOfNode,
-  servicesUsing,
-  slotsClaiming,
-  toUser,
-} from './mounts.ts'
+import { GLOBAL_SLOT, mountsVolume, movePolicyOf, nameOfNode, servicesUsing, slotsClaiming, toUser } from './mounts.ts'
+import { MOVE_LABEL } from '../../shared/service-spec/labels.ts'
 import { startOperation } from './operations.ts'
 import { mustLeave } from './standing.ts'
 

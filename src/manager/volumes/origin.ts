@@ -25,12 +25,7 @@ import { hasSeveralTasks, runsDatabase } from './databases.ts'
 import { servicesUsing } from './mounts.ts'
 import { fingerprintPasswords } from './passwords.ts'
 import { mayBeUnsaved } from './writers.ts'
-
-/**
- * The service label that controls restore points. With `off`, the service's volumes get no restore points. With
- * `required`, a release fails if it cannot take a restore point.
- */
-export const POINTS_LABEL = 'essaim.restore-points'
+import { POINTS_LABEL } from '../../shared/service-spec/labels.ts'
 
 /** Beyond these numbers, the oldest entries are dropped. */
 const MIGRATIONS_KEPT = 32

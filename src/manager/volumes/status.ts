@@ -1,27 +1,15 @@
 /** Describes to users the state of volumes, and the reasons why their tasks are waiting. Pure. */
-import {
-  NodeState,
-  OperationPhase,
-  type Node,
-  type Service,
-  type Task,
-  type Volume,
-} from '../../../proto/gen/objects.ts'
-import { failedPrecondition, invalidArgument } from '../../shared/base/errors.ts'
+import { NodeState, OperationPhase, type Node, type Task, type Volume } from '../../../proto/gen/objects.ts'
+import { failedPrecondition } from '../../shared/base/errors.ts'
 import { formatSize } from '../../shared/base/units.ts'
 import { translateVolumeFailure } from '../../shared/causes/foreign-texts.ts'
-import { SHARED_LABEL } from '../../shared/service-spec/databases.ts'
-import { DATA_LABEL, SCRATCH_LABEL } from '../../shared/api-types/slot-volumes.ts'
-import { listLabelledPaths } from '../../shared/service-spec/slot-volumes.ts'
 import { hasProcess } from '../../shared/service-spec/process.ts'
 import { volumeKeys, type ReadView } from '../store/index.ts'
 import { hostnameOf } from './binding.ts'
 import { traitsOf } from './drivers.ts'
-import { GLOBAL_SLOT, MOVE_LABEL } from './mounts.ts'
+import { GLOBAL_SLOT } from './mounts.ts'
 import { isAlive } from './moves.ts'
 import { isRestore } from './operations.ts'
-import { POINTS_LABEL } from './origin.ts'
-import { TASK_MOVE_LABEL } from '../facts/service-state.ts'
 
 const LISTED_NAMES = 20
 /** A smaller lag is not reported, because a replica is normally one period plus one transfer behind. */
@@ -138,30 +126,4 @@ export function dataRefusal(view: ReadView, node: Node): Error | undefined {
   )
 }
 
-const LABEL_VALUES = {
-  [MOVE_LABEL]: ['never', 'empty', 'cache'],
-  [TASK_MOVE_LABEL]: ['never'],
-  [SHARED_LABEL]: ['true', 'false'],
-  [POINTS_LABEL]: ['off', 'required'],
-}
-
-/**
- * Validates the values of the service labels in `LABEL_VALUES`.
- *
- * @throws invalid-argument `bad-spec`
- */
-export function checkLabelValues({ spec }: Service): void {
-  for (const [label, allowed] of Object.entries(LABEL_VALUES)) {
-    const value = spec?.annotations?.labels[label]
-    if (value !== undefined && !allowed.includes(value))
-      throw invalidArgument('bad-spec', `the label ${label} must be ${allowed.join(' or ')}, not "${value}"`, {
-        facts: { field: `Labels.${label}` },
-      })
-  }
-  for (const label of [DATA_LABEL, SCRATCH_LABEL]) {
-    const entry = spec && listLabelledPaths(spec, label).find((path) => !path.startsWith('/'))
-    if (entry === undefined) continue
-    const message = `the label ${label} must list absolute paths, separated by commas, not "${entry}"`
-    throw invalidArgument('bad-spec', message, { facts: { field: `Labels.${label}` } })
-  }
-}
+export { checkLabelValues } from '../../shared/validation/labels.ts'

@@ -8,8 +8,8 @@ import { invalidArgument } from '../../shared/base/errors.ts'
 import { LOG_ROTATION } from '../../shared/base/cluster-defaults.ts'
 import { fillTag } from './attributes.ts'
 import { parseBytes, parseFiles, parseFlag, parsePattern, refuse, type Options } from './options.ts'
-import { FLUENTD_OPTIONS, fluentdPlan, type FluentdPlan } from './targets/fluentd.ts'
-import { GELF_OPTIONS, gelfPlan, type GelfPlan } from './targets/gelf.ts'
+import { FLUENTD_OPTIONS, fluentdPlan, type FluentdPlan } from './targets/fluentd-options.ts'
+import { GELF_OPTIONS, gelfPlan, type GelfPlan } from './targets/gelf-options.ts'
 import { SYSLOG_OPTIONS, syslogPlan, type SyslogPlan } from './targets/syslog-options.ts'
 
 export interface LogPlan {

@@ -26,6 +26,18 @@ export const LIMITS = {
   specBytes: 256 * 1024,
 } as const
 
+/**
+ * Limit of changes per transaction of the store. Larger ones fail with `transaction-too-large`. The same as in swarm;
+ * it keeps the time to apply an entry below a few milliseconds.
+ */
+export const MAX_TRANSACTION_CHANGES = 200
+
+/**
+ * Limit of encoded bytes per transaction of the store. Larger ones fail with `transaction-too-large`. The largest
+ * config (1,024,000 bytes) fits.
+ */
+export const MAX_TRANSACTION_BYTES = 1024 * 1024
+
 export interface Quantity {
   /** Its path in the request. */
   readonly field: string

@@ -1,5 +1,5 @@
 /** Reads the fields of stored objects and specs that many parts need. Pure. */
-import type { Annotations, ContainerSpec, TaskSpec } from '../../../proto/gen/objects.ts'
+import type { Annotations, ContainerSpec, ServiceSpec, TaskSpec } from '../../../proto/gen/objects.ts'
 import { imagesOfMount } from './mounts.ts'
 
 export interface Annotated {
@@ -16,4 +16,13 @@ export const containerIn = (task: TaskSpec | undefined): ContainerSpec | undefin
 export function imagesIn(task: TaskSpec | undefined): readonly string[] {
   const container = containerIn(task)
   return container === undefined ? [] : [container.image, ...container.mounts.flatMap(imagesOfMount)]
+}
+
+export function containerOf(spec: ServiceSpec | undefined): ContainerSpec | undefined {
+  return containerIn(spec?.task)
+}
+
+export function isJobMode(spec: ServiceSpec | undefined): boolean {
+  const mode = spec?.mode?.mode?.$case
+  return mode === 'replicatedJob' || mode === 'globalJob'
 }

@@ -1,21 +1,16 @@
 /** The routes of a stack's specs, plans and releases (Essaim only): see `api-types/routes/releases.ts`. */
 import type { NetworkSpec } from '../../../../proto/gen/objects.ts'
-import {
-  DesiredStack,
-  type ReleaseReply,
-  type ReleaseRequest,
-  type ReleaseSelector,
-} from '../../../../proto/gen/releases.ts'
+import type { ReleaseReply, ReleaseRequest, ReleaseSelector } from '../../../../proto/gen/releases.ts'
 import { hasRole } from '../../../shared/access/index.ts'
 import { nameOf } from '../../../shared/service-spec/lookups.ts'
 import type { Mount } from '../../../shared/api-types/containers.ts'
 import type { Release, ReleaseContent, StackSpecs, SentRelease } from '../../../shared/api-types/releases.ts'
-import { failedPrecondition, invalidArgument, naming } from '../../../shared/base/errors.ts'
+import { failedPrecondition, invalidArgument } from '../../../shared/base/errors.ts'
 import { STACK_LABEL } from '../../../shared/base/stack-labels.ts'
 import { listUploadDigests } from '../../../shared/releases/uploads.ts'
 import { clusterNetworks } from '../../convert/networks.ts'
 import { serviceSpecToJson } from '../../convert/services.ts'
-import { badRelease, desiredStackFromJson } from '../../convert/releases.ts'
+import { badRelease, checkDesiredStack, desiredStackFromJson } from '../../convert/releases.ts'
 import type { ApiRoute } from '../../route.ts'
 import { ownRoute, type Caller, type RouteCall } from '../../own-route.ts'
 import { runDataChecks } from './data-checks.ts'
@@ -26,7 +21,7 @@ import { findOpenPorts } from './open-ports.ts'
 import { sendWithPointFacts } from './point-facts.ts'
 import { pinAll, rethrowFor, type ReleaseImageDeps } from './release-images.ts'
 import { findSeedChanges, type SeedChangeDeps } from './seed-changes.ts'
-import { checkTaskSettings, type ServiceRouteDeps } from '../services.ts'
+import type { ServiceRouteDeps } from '../services.ts'
 import type { ReleaseCaller } from './tag-lookups.ts'
 
 export interface ReleaseRouteDeps extends ReleaseImageDeps, Pick<ServiceRouteDeps, 'localNetworkName'> {
@@ -36,8 +31,6 @@ export interface ReleaseRouteDeps extends ReleaseImageDeps, Pick<ServiceRouteDep
 
 /** It is the start of names of services and networks. */
 const STACK_NAME = /^[a-zA-Z\d][\w-]{0,60}$/
-/** A call to the leader may have 4 MiB, and the digests and networks are still to come. */
-const MAX_REQUEST_BYTES = 3.5 * 2 ** 20
 
 export function releaseRoutes(deps: ReleaseRouteDeps): readonly ApiRoute[] {
   const { control } = deps
@@ -260,10 +253,7 @@ const NOTHING_SENT = { ...NO_LOOKUPS, desired: undefined, emptyData: [], warning
 /** Returns the stack of a request, and what the registries and the nodes say about it. */
 async function readDesiredStack(ctx: ReleaseCaller, deps: ReleaseRouteDeps, stack: string, sent: SentRelease) {
   const desired = desiredStackFromJson(stack, sent, ctx.version)
-  for (const { name, spec } of desired.services)
-    naming(`service ${name}`, () => spec?.task && checkTaskSettings(spec.task))
-  if (sumLengths(desired) > MAX_REQUEST_BYTES || DesiredStack.encode(desired).finish().length > MAX_REQUEST_BYTES)
-    throw badRelease('Secrets and Configs', 'may have 3.5 MiB together with the specs; put large files into an image')
+  checkDesiredStack(desired)
   const networks = await readNetworks(ctx, deps, sent)
   const { services, builds, lookups, warnings } = await pinAll(ctx, deps, { stack, desired }, sent)
   const dataWarnings = await runDataChecks(ctx, deps, sent.DataChecks)
@@ -278,14 +268,6 @@ function listWholeContexts(contents: readonly ReleaseContent[]): readonly string
     contents.toReversed().flatMap(({ NeedsWholeContext = {} }) => Object.entries(NeedsWholeContext)),
   )
   return [...needs].filter(([, isNeeded]) => isNeeded).map(([service]) => service)
-}
-
-/**
- * Adds up the texts and bytes in a message. Many services can share one long login or name, which encoding would copy.
- */
-function sumLengths(value: unknown): number {
-  if (typeof value === 'string' || value instanceof Uint8Array) return value.length
-  return Object.values(Object(value) as object).reduce<number>((sum, each) => sum + sumLengths(each), 0)
 }
 
 async function readNetworks(ctx: ReleaseCaller, deps: ReleaseRouteDeps, { Networks = [] }: SentRelease) {

@@ -4,13 +4,20 @@
  */
 import type { RemoveAccessRequest, UserCaller } from '../../../../proto/gen/control.ts'
 import { Credential } from '../../../../proto/gen/objects.ts'
-import { describeCredential, hasRole, isLasting, listCredentials, refusal } from '../../../shared/access/index.ts'
-import { withoutCredentials, type HeldCredential } from '../../../shared/access/index.ts'
+import {
+  describeCredential,
+  hasRole,
+  isLasting,
+  listCredentials,
+  refusal,
+  withoutCredentials,
+  type HeldCredential,
+} from '../../../shared/access/index.ts'
 import type { DateRange } from '../../../shared/base/clock.ts'
 import { toPossibleDates } from '../../../shared/base/dates.ts'
 import { conflict, failedPrecondition, unauthenticated } from '../../../shared/base/errors.ts'
 import type { ReadView, WriteView } from '../../store/contract.ts'
-import { badField } from '../refusals.ts'
+import { badField } from '../../../shared/validation/bad-field.ts'
 
 export const MAX_VALID_MS = 10 * 365 * 24 * 3_600_000
 /** A link and the credential created from it count as one. */

@@ -1,12 +1,23 @@
 /**
  * Handlers for the dashboard's domain, links and sessions. essaimd has checked whose they are, and sends only hashes.
  */
-import type { CreateLinkRequest, Empty, RemoveRequest } from '../../../../proto/gen/control.ts'
-import type { StartSessionRequest, UpdateDashboardRequest } from '../../../../proto/gen/control.ts'
+import type {
+  CreateLinkRequest,
+  Empty,
+  RemoveRequest,
+  StartSessionRequest,
+  UpdateDashboardRequest,
+} from '../../../../proto/gen/control.ts'
 import { UserSession, type Credential, type Passkey, type StoredUser } from '../../../../proto/gen/objects.ts'
-import { DEFAULT_KEY_LIFE_MS, DEFAULT_RENEWABLE_MS, listCredentials, refusal } from '../../../shared/access/index.ts'
+import {
+  DEFAULT_KEY_LIFE_MS,
+  DEFAULT_RENEWABLE_MS,
+  listCredentials,
+  refusal,
+  isInForce,
+  type HeldCredential,
+} from '../../../shared/access/index.ts'
 import { nameOf } from '../../../shared/service-spec/lookups.ts'
-import { isInForce, type HeldCredential } from '../../../shared/access/index.ts'
 import type { Clock } from '../../../shared/base/clock.ts'
 import { CLOCK_SKEW_MS, isInFuture, readDate } from '../../../shared/base/dates.ts'
 import { failedPrecondition, unauthenticated } from '../../../shared/base/errors.ts'
@@ -17,7 +28,8 @@ import { httpServices } from '../../http-routes/http-services.ts'
 import type { ReadView, WriteView } from '../../store/contract.ts'
 import { correctLifetime, findCaller, inherit, isAdmin, MAX_VALID_MS } from './credentials.ts'
 import type { ControlParts } from '../parts.ts'
-import { badField, missing } from '../refusals.ts'
+import { missing } from '../refusals.ts'
+import { badField } from '../../../shared/validation/bad-field.ts'
 import { changeSettings, createSettings, findUser, setDashboardDomain } from './users.ts'
 
 /** Long enough to send a link to a colleague. */

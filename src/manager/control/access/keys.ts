@@ -1,11 +1,25 @@
 /** Handlers for the keys and passkeys of users. Users reach them through essaimd, which names their credential. */
 import { createPublicKey, X509Certificate } from 'node:crypto'
-import type { AddPasskeyRequest, ApiCertificate, ApiCertificateRequest, Empty } from '../../../../proto/gen/control.ts'
-import type { RemoveAccessRequest, RemovedAccess, UserCaller } from '../../../../proto/gen/control.ts'
+import type {
+  AddPasskeyRequest,
+  ApiCertificate,
+  ApiCertificateRequest,
+  Empty,
+  RemoveAccessRequest,
+  RemovedAccess,
+  UserCaller,
+} from '../../../../proto/gen/control.ts'
 import type { Credential, StoredUser, StoredUser_Certificate as Certificate } from '../../../../proto/gen/objects.ts'
-import { credentialOfKey, describeCredential, isLasting, refusal, toKeyId } from '../../../shared/access/index.ts'
+import {
+  credentialOfKey,
+  describeCredential,
+  isLasting,
+  refusal,
+  toKeyId,
+  withoutCredentials,
+  type HeldCredential,
+} from '../../../shared/access/index.ts'
 import { nameOf } from '../../../shared/service-spec/lookups.ts'
-import { withoutCredentials, type HeldCredential } from '../../../shared/access/index.ts'
 import type { DateRange } from '../../../shared/base/clock.ts'
 import { readDate } from '../../../shared/base/dates.ts'
 import { failedPrecondition, invalidArgument, unlessMalformed } from '../../../shared/base/errors.ts'
@@ -20,10 +34,13 @@ import {
   inherit,
   isAdmin,
   listAllCredentials,
+  listDependents,
+  MAX_VALID_MS,
+  removeCredentials,
 } from './credentials.ts'
-import { listDependents, MAX_VALID_MS, removeCredentials } from './credentials.ts'
 import type { ControlParts } from '../parts.ts'
-import { badField, missing } from '../refusals.ts'
+import { missing } from '../refusals.ts'
+import { badField } from '../../../shared/validation/bad-field.ts'
 import { changeSettings, findUser, requireSettings } from './users.ts'
 
 /** For each user, and for keys and passkeys separately. */

@@ -1,14 +1,32 @@
 /** Handlers for users and the settings of the API. Only admins call them, except `getStackAccount`. */
 import { createHmac } from 'node:crypto'
 import { isIP } from 'node:net'
-import type { AccessRequest, AccessState, GetRequest, RemovedAccess } from '../../../../proto/gen/control.ts'
-import type { Empty, PutUserRequest, RemoveAccessRequest, UpdateApiRequest } from '../../../../proto/gen/control.ts'
+import type {
+  AccessRequest,
+  AccessState,
+  GetRequest,
+  RemovedAccess,
+  Empty,
+  PutUserRequest,
+  RemoveAccessRequest,
+  UpdateApiRequest,
+} from '../../../../proto/gen/control.ts'
 import { ApiSettings, StoredUser, type Task, type UserSpec } from '../../../../proto/gen/objects.ts'
 import type { ReleaseReply } from '../../../../proto/gen/releases.ts'
-import { describeCredential, findAccount, findDeployer, grantsOf } from '../../../shared/access/index.ts'
-import { isDelegated, isStackAccount, listMisfits, mayDeploy } from '../../../shared/access/index.ts'
+import {
+  describeCredential,
+  findAccount,
+  findDeployer,
+  grantsOf,
+  isDelegated,
+  isStackAccount,
+  listMisfits,
+  mayDeploy,
+  listGrants,
+  refusal,
+  validateUserSpec,
+} from '../../../shared/access/index.ts'
 import { nameOf } from '../../../shared/service-spec/lookups.ts'
-import { listGrants, refusal, validateUserSpec } from '../../../shared/access/index.ts'
 import { STACK_ACCOUNT } from '../../../shared/api-types/users.ts'
 import { failedPrecondition, notImplemented } from '../../../shared/base/errors.ts'
 import { newClusterObjectId } from '../../../shared/base/ids.ts'
@@ -22,7 +40,8 @@ import { markOutdatedServices, updateOutdatedServices } from '../../access/conta
 import { requireChangeable } from './containment.ts'
 import { endLinksOf, findCaller, listDependents, removeCredentials } from './credentials.ts'
 import type { ControlParts } from '../parts.ts'
-import { badField, missing, nameTaken } from '../refusals.ts'
+import { missing, nameTaken } from '../refusals.ts'
+import { badField } from '../../../shared/validation/bad-field.ts'
 import type { CallContext } from '../../rpc/contract.ts'
 import { markDelegated, nextRevision, putStackAccount } from '../../access/stack-accounts.ts'
 import { prepareDelegation } from './delegation.ts'

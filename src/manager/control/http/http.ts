@@ -11,8 +11,14 @@ import { AcmeSettings, HttpSettings, type Cluster, type Service } from '../../..
 import { failedPrecondition, invalidArgument, notFound } from '../../../shared/base/errors.ts'
 import { LIMITS, requireWithinLimit } from '../../../shared/base/limits.ts'
 import { asksForEncryption } from '../../../shared/networks/overlay-encryption.ts'
-import { addImport, importedItems, itemOf } from '../../../shared/http-routes/index.ts'
-import { isAddressRange, wantsRoutes, warningsOf } from '../../../shared/http-routes/index.ts'
+import {
+  addImport,
+  importedItems,
+  itemOf,
+  isAddressRange,
+  wantsRoutes,
+  warningsOf,
+} from '../../../shared/http-routes/index.ts'
 import { certificateStates, validateAcmeSettings } from '../../acme/index.ts'
 import { findIngress } from '../../allocator/index.ts'
 import { declaredHttpServices, hasRoutes, publishes } from '../../http-routes/http-services.ts'
@@ -24,7 +30,7 @@ import { linkOwnRoutes, ON_HOST_NETWORK } from './lost-routes.ts'
 import { warnOfAllowedNodes, warnOfTrustedNodes } from './node-ranges.ts'
 import type { ControlParts } from '../parts.ts'
 import { parseProxySenders, warnOfSendingNodes } from './proxy-protocol.ts'
-import { badField } from '../refusals.ts'
+import { badField } from '../../../shared/validation/bad-field.ts'
 
 export { checkRouteLimits } from './lost-routes.ts'
 

@@ -1,20 +1,14 @@
 /** Finds the routes that the labels of a service ask for, and that the proxies would not have. */
 import { isDeepStrictEqual } from 'node:util'
-import { MountType, type Service } from '../../../../proto/gen/objects.ts'
+import type { Service } from '../../../../proto/gen/objects.ts'
 import { invalidArgument } from '../../../shared/base/errors.ts'
-import { containsEssaimSocket, isDockerSocket } from '../../../shared/base/engine-sockets.ts'
-import {
-  linkRoutes,
-  listRivals,
-  parseRoutes,
-  routeLabels,
-  sourcesOfServices,
-} from '../../../shared/http-routes/index.ts'
-import type { Route, Router, RouteSource } from '../../../shared/http-routes/index.ts'
+import { linkRoutes, listRivals, routeLabels, sourcesOfServices } from '../../../shared/http-routes/index.ts'
+import type { Route, RouteSource } from '../../../shared/http-routes/index.ts'
 import { nameOf } from '../../../shared/service-spec/lookups.ts'
-import { containerOf, isOnHostNetwork } from '../../facts/service-state.ts'
+import { isOnHostNetwork } from '../../facts/service-state.ts'
 import { hasRoutes, readableHttpServices } from '../../http-routes/http-services.ts'
 import type { ReadView } from '../../store/contract.ts'
+import { describeRule, mayReadLabels, parseOwnRoutes } from '../../../shared/http-routes/mistakes.ts'
 
 export const ON_HOST_NETWORK = 'the proxy cannot reach tasks on the network "host"'
 
@@ -59,22 +53,13 @@ export function listLostRoutes(view: ReadView, services: readonly Service[]): re
   })
 }
 
-const describeRule = ({ name, problem }: Router): string => problem || `the rule of the router ${name} matches nothing`
-
 /** Without this check, a mistake would show only when somebody enables the HTTP ingress. */
 function listInvalidRules(view: ReadView, services: readonly Service[]): readonly LostRoute[] {
   const invalid = services.flatMap((service) => {
-    // The port does not matter here.
-    const { unreadable } = parseRoutes(nameOf(service), service.spec?.annotations?.labels ?? {}, [1])
+    const { unreadable } = parseOwnRoutes(service)
     return unreadable.map((router) => ({ service: nameOf(service), reason: describeRule(router), exceedsLimit: false }))
   })
   return invalid.length > 0 && [...view.list('service')].some(mayReadLabels) ? [] : invalid
-}
-
-/** The user's own Traefik needs the socket, or a proxy that has it. It may understand other rules than the cluster. */
-function mayReadLabels({ spec }: Service): boolean {
-  const binds = (containerOf(spec)?.mounts ?? []).filter(({ type }) => type === MountType.BIND)
-  return binds.some(({ source }) => isDockerSocket(source) || containsEssaimSocket(source))
 }
 
 /**

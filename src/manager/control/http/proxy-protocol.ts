@@ -9,7 +9,7 @@ import { isIP } from 'node:net'
 import ipaddr from 'ipaddr.js'
 import type { ReadView } from '../../store/contract.ts'
 import { isNodeAddress } from './node-ranges.ts'
-import { badField } from '../refusals.ts'
+import { badField } from '../../../shared/validation/bad-field.ts'
 
 const FIELD = 'ProxyProtocolFrom'
 /** Each address costs a rule in the kernel. */

@@ -2,7 +2,7 @@
 import { TaskState, type Node, type Service, type Task } from '../../../../proto/gen/objects.ts'
 import { findBlockingCondition } from '../../../shared/causes/conditions.ts'
 import type { CheckedService, CrowdedService } from '../../../shared/problems/index.ts'
-import { nodeAttribute } from '../../constraint/index.ts'
+import { nodeAttribute } from '../../../shared/constraint/index.ts'
 import { refusalOn, Spread } from '../../placement/index.ts'
 import type { ReadView } from '../../store/index.ts'
 import { shouldRun, stateOf } from '../../task-rules/task-life.ts'

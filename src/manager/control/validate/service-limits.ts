@@ -1,84 +1,15 @@
-/**
- * The rules for services that earlier versions did not have. They apply only to what a change brings, so a stored
- * service that breaks one can still be updated, and a rollback can return to it.
- */
-import type { Service, ServiceSpec } from '../../../../proto/gen/objects.ts'
-import { LIMITS, requireWithinLimit, type Quantity } from '../../../shared/base/limits.ts'
-import { containerOf, effectiveMode } from '../../facts/service-state.ts'
+/** Applies the limits of a service and of the cluster to what a change brings. */
+import type { Service } from '../../../../proto/gen/objects.ts'
+import { LIMITS, requireWithinLimit } from '../../../shared/base/limits.ts'
+import { checkSpecLimits } from '../../../shared/validation/service-limits.ts'
+import { effectiveMode } from '../../facts/service-state.ts'
 import type { ReadView } from '../../store/contract.ts'
-import { badField } from '../refusals.ts'
-
-interface SpecQuantity extends Quantity {
-  count(spec: ServiceSpec): number | undefined
-}
-
-const listFiles = (spec: ServiceSpec | undefined) => [
-  ...(containerOf(spec)?.secrets ?? []),
-  ...(containerOf(spec)?.configs ?? []),
-]
-const jobOf = ({ mode }: ServiceSpec) => (mode?.mode?.$case === 'replicatedJob' ? mode.mode.value : undefined)
-
-const QUANTITIES: readonly SpecQuantity[] = [
-  {
-    field: 'Mode.Replicated.Replicas',
-    what: 'replicas of a service',
-    limit: LIMITS.tasksOfService,
-    count: ({ mode }) => (mode?.mode?.$case === 'replicated' ? mode.mode.value.replicas : 0),
-  },
-  {
-    field: 'Mode.ReplicatedJob.TotalCompletions',
-    what: 'completions of a job',
-    limit: LIMITS.tasksOfService,
-    count: (spec) => jobOf(spec)?.totalCompletions,
-  },
-  {
-    field: 'TaskTemplate.Placement.Constraints',
-    what: 'constraints of a service',
-    limit: LIMITS.constraints,
-    count: ({ task }) => task?.placement?.constraints.length,
-  },
-  {
-    field: 'TaskTemplate.Placement.Preferences',
-    what: 'placement preferences of a service',
-    limit: LIMITS.preferences,
-    count: ({ task }) => task?.placement?.preferences.length,
-  },
-  {
-    field: 'TaskTemplate.Networks',
-    what: 'networks of a service',
-    limit: LIMITS.networks,
-    count: ({ task }) => task?.networks.length,
-  },
-  {
-    field: 'TaskTemplate.Networks',
-    what: 'aliases of a service',
-    limit: LIMITS.aliases,
-    count: ({ task }) => task?.networks.flatMap(({ aliases }) => aliases).length,
-  },
-  {
-    field: 'TaskTemplate.ContainerSpec.Mounts',
-    what: 'mounts of a service',
-    limit: LIMITS.mounts,
-    count: (spec) => containerOf(spec)?.mounts.length,
-  },
-  {
-    field: 'TaskTemplate.ContainerSpec',
-    what: 'secrets and configs of a service',
-    limit: LIMITS.files,
-    count: (spec) => listFiles(spec).length,
-  },
-]
 
 /** @throws invalid-argument `limit-exceeded`, `bad-spec` */
 export function checkServiceLimits(view: ReadView, service: Service, before: Service | undefined): void {
-  const { spec } = service
-  if (spec === undefined) return
-  for (const quantity of QUANTITIES)
-    requireWithinLimit(quantity, quantity.count(spec) ?? 0, before?.spec && quantity.count(before.spec))
+  if (service.spec === undefined) return
+  checkSpecLimits(service.spec, before?.spec)
   checkTasksOfCluster(view, service, before)
-  const known = listOwnerProblems(before?.spec)
-  const problem = listOwnerProblems(spec).find((each) => !known.includes(each))
-  if (problem !== undefined) throw badField('TaskTemplate.ContainerSpec', problem)
 }
 
 function checkTasksOfCluster(view: ReadView, service: Service, before: Service | undefined): void {
@@ -94,19 +25,4 @@ function countTasks(service: Service): number {
   const mode = effectiveMode(service)
   if (mode?.$case === 'replicated') return Math.min(mode.value.replicas, LIMITS.tasksOfService)
   return mode?.$case === 'replicatedJob' ? Math.min(mode.value.totalCompletions, LIMITS.tasksOfService) : 0
-}
-
-/** Linux reserves the next number. */
-const LAST_ID = 2 ** 32 - 2
-
-/** Clients of the API may leave an id empty, which means root. */
-function listOwnerProblems(spec: ServiceSpec | undefined): readonly string[] {
-  return listFiles(spec).flatMap(({ file }) =>
-    Object.entries({ uid: file?.uid ?? '', gid: file?.gid ?? '' })
-      .filter(([, id]) => !/^\d*$/.test(id) || Number(id) > LAST_ID)
-      .map(
-        ([key, id]) =>
-          `the ${key} of the file ${file?.name ?? ''} must be a number such as 1000, not ${JSON.stringify(id)}`,
-      ),
-  )
 }

@@ -7,7 +7,7 @@ import { CONDITIONS, findBlockingCondition } from '../../../shared/causes/condit
 import { findTaskCause } from '../../../shared/causes/tasks.ts'
 import { isHeldBack } from '../../../shared/service-spec/databases.ts'
 import { formatRestriction } from '../../../shared/causes/restrictions.ts'
-import { parsePolicies } from '../../automation/policy.ts'
+import { parsePolicies } from '../../../shared/automation/policy.ts'
 import type { OneOffTask } from '../../facts/service-state.ts'
 import type { ReadView } from '../../store/index.ts'
 import { staysFinished } from '../../task-rules/exit-marks.ts'

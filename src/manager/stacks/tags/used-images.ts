@@ -1,7 +1,7 @@
 /** Lists the images whose tags the daily check looks up. */
 import type { Service } from '../../../../proto/gen/objects.ts'
 import { isClusterImage, registryOf } from '../../../shared/syntax/image-reference.ts'
-import { parsePolicies } from '../../automation/policy.ts'
+import { parsePolicies } from '../../../shared/automation/policy.ts'
 import { isPreview } from '../../facts/previews.ts'
 import { containerOf } from '../../facts/service-state.ts'
 import { listServices } from '../../facts/stack-index.ts'

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import * as fc from 'fast-check'
 import { UsageReport } from '../../../../proto/gen/usage.ts'
-import { parsePolicies } from '../../../../src/manager/automation/policy.ts'
+import { parsePolicies } from '../../../../src/shared/automation/policy.ts'
 import { needOf } from '../../../../src/manager/automation/scale-plan.ts'
 import { BROKEN, image, Leader, replicated, ROUTE, specOf, withImage } from './leader.ts'
 

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { RestartCondition, TaskState } from '../../../../proto/gen/objects.ts'
-import { parsePolicies } from '../../../../src/manager/automation/policy.ts'
+import { parsePolicies } from '../../../../src/shared/automation/policy.ts'
 import { TASK } from '../../../../src/shared/service-spec/task.ts'
 import { image, JOB, Leader, replicated, specOf, withImage } from './leader.ts'
 

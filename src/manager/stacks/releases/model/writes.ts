@@ -14,16 +14,17 @@ import {
   checkResourceLimits,
   findAdminsAccess,
   mayDeploy,
+  refusal,
+  withConstraintOf,
 } from '../../../../shared/access/index.ts'
 import { imagesIn } from '../../../../shared/service-spec/lookups.ts'
-import { refusal, withConstraintOf } from '../../../../shared/access/index.ts'
 import { notImplemented } from '../../../../shared/base/errors.ts'
 import { newClusterObjectId } from '../../../../shared/base/ids.ts'
 import type { Random } from '../../../../shared/base/random.ts'
 import { actAs, type Actor } from '../../../control/access/as-user.ts'
 import { find } from '../../../control/references.ts'
 import { addService, changeService, loginFor } from '../../../control/services.ts'
-import { validateServiceSpec } from '../../../control/validate/service.ts'
+import { validateServiceSpec } from '../../../../shared/validation/service.ts'
 import { containerOf } from '../../../facts/service-state.ts'
 import { removeService, type SpecChange } from '../../../task-rules/service-versions.ts'
 import type { ReadView, WriteView } from '../../../store/index.ts'

@@ -2,44 +2,18 @@
 import type { DesiredStack } from '../../../../../proto/gen/releases.ts'
 import { checkSpecSize } from '../../../../shared/access/index.ts'
 import { nameOf } from '../../../../shared/service-spec/lookups.ts'
-import { MAX_RELEASE_SERVICES } from '../../../../shared/api-types/releases.ts'
-import { invalidArgument, naming } from '../../../../shared/base/errors.ts'
+import { naming } from '../../../../shared/base/errors.ts'
 import { STACK_LABEL } from '../../../../shared/base/stack-labels.ts'
 import { stackOfSpec } from '../model/records.ts'
 import { actorOf, type Writer } from '../model/writes.ts'
-
-/** These limits bound the time for which planning blocks the leader. */
-const MAX_FILES = 500
-const MAX_DEPENDENCIES = 2_000
-
-interface Origin {
-  /** False if the leader has built the stack from stored specs. */
-  readonly isFromClient: boolean
-}
-
-const badRelease = (message: string): Error => invalidArgument('bad-release', message)
+import { badRelease, checkCounts, type StackOrigin } from '../../../../shared/releases/counts.ts'
 
 /** @throws invalid-argument `bad-release`; the errors of `checkSpecSize` */
-export function validateStack(writer: Writer, desired: DesiredStack, origin: Origin): void {
+export function validateStack(writer: Writer, desired: DesiredStack, origin: StackOrigin): void {
   checkCounts(desired, origin)
   if (origin.isFromClient) checkSpecSizes(writer, desired)
   checkServiceNames(desired)
   checkStackLabels(writer.stack, desired)
-}
-
-function checkCounts(desired: DesiredStack, { isFromClient }: Origin): void {
-  const { services, networks, secrets, configs } = desired
-  if (services.length > MAX_RELEASE_SERVICES) throw badRelease(`a release may have ${MAX_RELEASE_SERVICES} services`)
-
-  const { externalNetworks, externalSecrets, externalConfigs, keptSecrets, keptConfigs } = desired
-  const references = [externalNetworks, externalSecrets, externalConfigs, keptSecrets, keptConfigs].flat()
-  // A rollback names a file once for each service that uses it, so its references do not count.
-  const objectCount = networks.length + secrets.length + configs.length + (isFromClient ? references.length : 0)
-  if (objectCount > MAX_FILES) throw badRelease(`a release may have ${MAX_FILES} networks, secrets and configs`)
-
-  const dependencies = services.flatMap(({ dependsOn }) => dependsOn)
-  if (dependencies.length > MAX_DEPENDENCIES)
-    throw badRelease(`the services of a release may have ${MAX_DEPENDENCIES} dependencies in all`)
 }
 
 function checkSpecSizes(writer: Writer, { services }: DesiredStack): void {

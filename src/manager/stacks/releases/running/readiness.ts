@@ -4,7 +4,7 @@ import type { ReleaseDependency, ReleaseStep, Service, Task } from '../../../../
 import { type ReleaseCause, formatPublicCause } from '../../../../shared/causes/releases.ts'
 import { findTaskCause } from '../../../../shared/causes/tasks.ts'
 import { listRuns } from '../../../../shared/service-spec/process.ts'
-import { parsePolicies } from '../../../automation/policy.ts'
+import { parsePolicies } from '../../../../shared/automation/policy.ts'
 import { listServices } from '../../../facts/stack-index.ts'
 import { CRASHES_AT_FIRST_START } from '../verifying/verify.ts'
 import { findFailure, observe, type TaskCensus } from '../model/observe.ts'

@@ -1,6 +1,6 @@
 /** Reads typed values from a service's labels. Every error names the label and the allowed values. */
-import { invalidArgument } from '../../shared/base/errors.ts'
-import { durationNs } from '../../shared/base/units.ts'
+import { invalidArgument } from '../base/errors.ts'
+import { durationNs } from '../base/units.ts'
 
 /** Longer than any valid value. It limits the work of the parsers. */
 const MAX_VALUE_LENGTH = 256

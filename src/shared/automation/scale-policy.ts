@@ -1,7 +1,7 @@
 /** Reads the labels `essaim.scale.*`. docs/guides/scaling.md describes them. */
 import type { ServiceSpec } from '../../../proto/gen/objects.ts'
-import { STACK_LABEL } from '../../shared/base/stack-labels.ts'
-import { sizeBytes } from '../../shared/base/units.ts'
+import { STACK_LABEL } from '../base/stack-labels.ts'
+import { sizeBytes } from '../base/units.ts'
 import { badLabel, PERIOD, periodMs, type LabelReader } from './labels.ts'
 
 /** Units: requests per second, open requests, CPUs, bytes. */

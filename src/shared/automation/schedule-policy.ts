@@ -1,8 +1,8 @@
 /** Reads the labels `essaim.schedule*` and the labels of swarm-cronjob. docs/guides/schedules.md describes them. */
 import { Cron } from 'croner'
 import { RestartCondition, type ServiceSpec } from '../../../proto/gen/objects.ts'
-import { messageOf, unlessMalformed } from '../../shared/base/errors.ts'
-import { containerOf, isJobMode } from '../facts/service-state.ts'
+import { messageOf, unlessMalformed } from '../base/errors.ts'
+import { containerOf, isJobMode } from '../service-spec/lookups.ts'
 import { badLabel, PERIOD, periodMs, type LabelReader } from './labels.ts'
 
 export interface Times {

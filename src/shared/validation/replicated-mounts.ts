@@ -1,9 +1,9 @@
 /** Validates the mounts of a service that name the driver `replicated`. */
-import { MountType, type Driver, type ServiceSpec } from '../../../../proto/gen/objects.ts'
-import { messageOf } from '../../../shared/base/errors.ts'
-import { parseOptions } from '../../../shared/replication/index.ts'
-import { REPLICATED } from '../../../shared/volumes/drivers.ts'
-import { badField } from '../refusals.ts'
+import { MountType, type Driver, type ServiceSpec } from '../../../proto/gen/objects.ts'
+import { messageOf } from '../base/errors.ts'
+import { parseOptions } from '../replication/options.ts'
+import { REPLICATED } from '../volumes/drivers.ts'
+import { badField } from './bad-field.ts'
 
 const FIELD = 'TaskTemplate.ContainerSpec.Mounts'
 

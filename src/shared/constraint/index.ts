@@ -8,9 +8,9 @@
  * The control API validates specs with `parseConstraint`. `../placement` filters nodes with `matchesConstraint`.
  */
 import { NodeRole, type Node } from '../../../proto/gen/objects.ts'
-import { invalidArgument } from '../../shared/base/errors.ts'
-import { containsAddress, parseAddress, parseCidr } from '../../shared/ipam/index.ts'
-import { splitConstraint } from '../../shared/syntax/constraint.ts'
+import { invalidArgument } from '../base/errors.ts'
+import { containsAddress, parseAddress, parseCidr } from '../ipam/index.ts'
+import { splitConstraint } from '../syntax/constraint.ts'
 
 export interface Constraint {
   readonly key: string

@@ -1,9 +1,9 @@
 /** Validates a network spec. */
-import { NetworkSpec, type IpamConfig } from '../../../../proto/gen/objects.ts'
-import { permissionDenied } from '../../../shared/base/errors.ts'
-import { LIMITS, requireWithinLimit } from '../../../shared/base/limits.ts'
-import { checkIpv6Mtu } from '../../../shared/networks/network-mtu.ts'
-import { ipamPluginOf } from '../../../shared/service-spec/plugin-names.ts'
+import { NetworkSpec, type IpamConfig } from '../../../proto/gen/objects.ts'
+import { permissionDenied } from '../base/errors.ts'
+import { LIMITS, requireWithinLimit } from '../base/limits.ts'
+import { checkIpv6Mtu } from '../networks/network-mtu.ts'
+import { ipamPluginOf } from '../service-spec/plugin-names.ts'
 import {
   addressPart,
   containsAddress,
@@ -13,9 +13,9 @@ import {
   parseAddress,
   parseCidr,
   planSubnet6,
-} from '../../../shared/ipam/index.ts'
-import { PREDEFINED_LABEL } from '../../allocator/index.ts'
-import { badField } from '../refusals.ts'
+} from '../ipam/index.ts'
+import { PREDEFINED_LABEL } from '../networks/predefined.ts'
+import { badField } from './bad-field.ts'
 import { validateAnnotations } from './annotations.ts'
 
 /**

@@ -1,6 +1,6 @@
 /** Validates names of objects. */
-import type { Annotations } from '../../../../proto/gen/objects.ts'
-import { badField } from '../refusals.ts'
+import type { Annotations } from '../../../proto/gen/objects.ts'
+import { badField } from './bad-field.ts'
 
 /**
  * Swarm's regular expression nests two repetitions. With JavaScript's backtracking, it would take years to refuse a
