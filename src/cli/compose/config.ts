@@ -1,7 +1,6 @@
 /** `essaim compose config`. It needs no cluster, and never shows a stack's stored variables. */
 import { Readable } from 'node:stream'
 import { invalidArgument } from '../../shared/base/errors.ts'
-import { checkProject } from '../../shared/compose/check.ts'
 import { describeLeftOutFiles } from '../../shared/compose/file-choice.ts'
 import { escapeDollars, interpolateTree } from '../../shared/compose/interpolate.ts'
 import { withJobsApart } from '../../shared/compose/job-section.ts'
@@ -67,7 +66,11 @@ async function render(cli: Cli, names: readonly string[], options: OptionValues)
   if (skipInterpolation) return format(withJobsApart(merged.tree))
 
   const whole = parseMergedFiles(merged)
-  if (options['quiet'] === true) checkProject(enableServices(whole, names), stack)
+  if (options['quiet'] === true) {
+    // These checks load the codecs of the stored objects, which no other command needs.
+    const { checkRelease } = await import('./check-release.ts')
+    checkRelease(enableServices(whole, names), stack)
+  }
   const file = options['profiles'] === true ? whole : withSelectedServices(whole, names)
   if (list !== undefined) return toLines([...new Set(list(file, stack))].sort())
   return format(tree(interpolateTree(longForm(file), escapeDollars)))

@@ -1,4 +1,5 @@
-/** Checks a project without a cluster. */
+/** Converts a project without a cluster. */
+import type { ReleaseRequest } from '../api-types/releases.ts'
 import type { ComposeFile } from './load.ts'
 import { lacksContent, toRelease } from './release.ts'
 import { NOTHING_RUNS } from './running.ts'
@@ -10,9 +11,9 @@ import { mapValues } from './values.ts'
  *
  * @throws invalid-argument `compose-file`, with a line for each reason
  */
-export function checkProject(file: ComposeFile, stack: string): void {
+export function checkProject(file: ComposeFile, stack: string): ReleaseRequest {
   const secrets = mapValues(file.project.secrets, (secret) =>
     !secret.external && lacksContent(file, secret) ? { ...secret, content: 'unknown' } : secret,
   )
-  toRelease({ ...file, project: { ...file.project, secrets } }, { stack, running: NOTHING_RUNS })
+  return toRelease({ ...file, project: { ...file.project, secrets } }, { stack, running: NOTHING_RUNS }).request
 }
