@@ -63,11 +63,18 @@ function compare(volume: Volume, reference: string, mount: Mount, before: Mount 
     `volume ${volume.name} exists on node ${volume.hostname} with the driver ${present?.name ?? ''}, and a deployment does not ` +
     (isTracked
       ? `convert it; to keep its data, first run ${fix}`
-      : `change its driver or options; take another name, or remove it with "essaim volume rm ${reference}"`)
+      : `change its driver or options; take another name, or ${adviseOnRemoval(mount, reference, before)}`)
   // Only warn if the volume was converted after the service was deployed, or if it is an unclaimed leftover that the
   // tasks may never use.
   if (before === undefined ? !isTracked && volume.claims.length === 0 : !isChanged) return [text]
   throw failedPrecondition('volume-driver-differs', text, { facts: { field: 'TaskTemplate.ContainerSpec.Mounts' } })
+}
+
+/** The cluster refuses to remove a volume while a service mounts it, even one whose tasks only fail. */
+function adviseOnRemoval(mount: Mount, reference: string, before: Mount | undefined): string {
+  if (before === undefined) return `remove it with "essaim volume rm ${reference}"`
+  const stop = STACK_LABEL in (mount.volume?.labels ?? {}) ? 'run "essaim compose down"' : 'scale the service to 0'
+  return `give its data up: ${stop}, and then run "essaim volume rm --force ${reference}"`
 }
 
 /** The nodes give such a volume the options of each task's own mount. */
@@ -98,8 +105,9 @@ function warnOfUntracked(mount: Mount, before: Mount | undefined): readonly stri
   if (old === undefined || traitsOf(old) !== undefined || formatDriver(old) === formatDriver(driverOfMount(mount)))
     return []
   if (before !== undefined && isDeviceOfStack(before) && isDeviceOfStack(mount)) return []
+  // A mistyped driver or device has left nothing to remove, and the volume under that name will hold the new data.
   return [
-    `the driver or the options of volume ${mount.source} have changed, and its data does not follow; remove the old volume ` +
-      `with "essaim volume rm ${mount.source}" on each node that has it, or take another name`,
+    `the driver or the options of volume ${mount.source} have changed; if the old ones have ever worked, ` +
+      'the volume keeps them on that node, so take another name',
   ]
 }

@@ -157,7 +157,18 @@ const DRIVER_CASES: Readonly<Record<string, readonly [Options | undefined, Optio
     'replicated',
     /^refused.*--driver local/,
   ],
-  'a mount that begins to name a file server is refused': [{}, NFS, 'local', /^refused.*take another name/],
+  'a mount that begins to name a file server is refused': [
+    {},
+    NFS,
+    'local',
+    /^refused.*take another name.*scale the service to 0.*rm --force data@a/,
+  ],
+  "the refusal of a stack's new device says how to free the old volume": [
+    {},
+    { ...NFS, labels: { 'com.docker.stack.namespace': 'shop' } },
+    'local',
+    /^refused.*"essaim compose down", and then run "essaim volume rm --force data@a"/,
+  ],
   'an unchanged mount of a converted volume gets a warning': [
     { driverName: 'local' },
     { driverName: 'local' },
@@ -183,6 +194,15 @@ for (const [sentence, [before, now, name, expected]] of Object.entries(DRIVER_CA
       .catch((error: unknown) => `refused: ${String(error)}`)
     assert.match(outcome, expected)
   })
+
+test('the correction of a driver or a device does not advise to remove the volume', async () => {
+  for (const mistake of [{ driverName: 'locl' }, NFS]) {
+    const store = await storeWith({ services: [server('db', mistake)] })
+    const warning = store.view((view) => checkMountDrivers(view, server('db')).join())
+    assert.match(warning, /if the old ones have ever worked/)
+    assert.doesNotMatch(warning, /volume rm/)
+  }
+})
 
 type DriverOptions = Readonly<Record<string, string>>
 const withOptions = (name: string, driverOptions: DriverOptions): Service =>
