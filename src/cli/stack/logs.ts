@@ -2,6 +2,7 @@
 import { buffer } from 'node:stream/consumers'
 import type { Release } from '../../shared/api-types/releases.ts'
 import { messageOf } from '../../shared/base/errors.ts'
+import { lacksInterpreter } from '../../shared/causes/foreign-texts.ts'
 import type { Cli } from '../command.ts'
 import { toLines } from '../output/releases.ts'
 import { toTerminalLine } from '../output/terminal-text.ts'
@@ -91,10 +92,18 @@ async function readBuildLog(cli: Cli, release: Release, offset: number): Promise
   )
 }
 
+const INTERPRETER_ADVICE =
+  'The command exists, but its interpreter does not. Save a script with LF line endings, not CRLF, and check its #! line.'
+
+export function formatTaskLines(lines: readonly string[]): string {
+  if (lines.length === 0) return ''
+  const advice = lines.some(lacksInterpreter) ? [INTERPRETER_ADVICE] : []
+  return `The last lines of the task:\n${quote(selectLastRun(lines))}${toLines(advice)}`
+}
+
 /** Returns the last lines of the task or the build that made a release fail, with a heading; '' if there are none. */
 export async function formatLastLines(cli: Cli, release: Release): Promise<string> {
-  if (!hasBuildFailed(release))
-    return release.LastLines?.length ? `The last lines of the task:\n${quote(selectLastRun(release.LastLines))}` : ''
+  if (!hasBuildFailed(release)) return formatTaskLines(release.LastLines ?? [])
   try {
     const lines = (await readBuildLog(cli, release, 0)).toString().trimEnd().split('\n')
     return `The last lines of the build:\n${quote(lines.slice(-LAST_LINES))}`

@@ -97,6 +97,15 @@ export function translateStartError(message: string): 'not-found' | 'not-executa
   return /permission denied|not a directory|is a directory/i.test(message) ? 'not-executable' : undefined
 }
 
+/** What crun, runc and `env` print for a command that exists, but whose interpreter does not. */
+const MISSING_INTERPRETER = [
+  /^exec container process \(missing dynamic library\?\)/,
+  /^exec \S+: no such file or directory/,
+  /^\S*env: .*(\r|\\r)['’]: No such file/,
+]
+
+export const lacksInterpreter = (line: string): boolean => MISSING_INTERPRETER.some((pattern) => pattern.test(line))
+
 /** The operation and the error, as tar, coreutils, busybox, Node.js and Go print them in one line. */
 const NAMESPACE_ERRORS = [
   ['high-ids', /chown|chgrp|ownership|set(e|re|res)?[ug]id|setgroups/i, /invalid argument|EINVAL/i],
