@@ -13,7 +13,7 @@ const badFile = (message: string): Error => invalidArgument('cluster-file', mess
 
 /** @throws invalid-argument `cluster-file`; the errors of `parseYaml` and `interpolate` */
 export function readClusterFile(text: string, file: string, environment: Environment): ClusterFile {
-  const [document, ...others] = parseYaml(text, file, { size: createSizeLimit(), allowsInvalidBytes: false })
+  const [document, ...others] = parseYaml(text, file, { size: createSizeLimit(), isRecorded: false })
   if (document === undefined || others.length > 0 || !isRecord(document.value))
     throw badFile(`${file} must be one mapping of sections; "essaim swarm export" writes such a file`)
   const where = (path: Path): string => `${file}:${document.lineOf(path)}`

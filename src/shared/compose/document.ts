@@ -74,7 +74,7 @@ export function readDocuments(
 ): readonly ComposeDocument[] {
   const path = file === '-' ? undefined : resolveFilePath(options.directory, file)
   const text = path === undefined ? (options.stdin ?? '') : readText(options.directory, file)
-  const documents = parseYaml(text, file, { size, allowsInvalidBytes: options.keepsTemplate !== undefined })
+  const documents = parseYaml(text, file, { size, isRecorded: options.keepsTemplate !== undefined })
   return (documents.length > 0 ? documents : [EMPTY]).map((document, index) => ({
     file,
     index,

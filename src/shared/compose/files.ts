@@ -40,6 +40,15 @@ export function resolveFilePath(
   return resolvePath(workingDir, startsInHome(path) ? `${home}/${path.slice(1)}` : path)
 }
 
+/**
+ * Returns the cause if an absolute path is missing only because it is written as on Windows. An optional file would be
+ * skipped, and a directory would become an empty volume.
+ */
+export function findBackslashProblem(path: string, exists: (path: string) => boolean): string | undefined {
+  const isMisspelled = path.includes('\\') && !exists(path) && exists(resolvePath('/', path.replaceAll('\\', '/')))
+  return isMisspelled ? 'a backslash separates directories only on Windows; write / instead' : undefined
+}
+
 export const startsInHome = (path: string): boolean => path.startsWith('~')
 
 /**

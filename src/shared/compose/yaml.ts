@@ -3,13 +3,14 @@
  * resolved here, because tags and errors need their nodes, and because the library searches the file for each alias.
  */
 import { isAlias, isMap, isNode, isScalar, isSeq, LineCounter, parseAllDocuments, visit } from 'yaml'
-import type { Document, Node, Pair, ScalarTag, YAMLError, YAMLMap } from 'yaml'
+import type { Document, Node, Pair, Scalar, ScalarTag, YAMLMap } from 'yaml'
 import type { Allowance } from '../base/allowance.ts'
 import { invalidArgument } from '../base/errors.ts'
 import { hasInvalidBytes, invalidEncoding, splitLines } from '../base/text.ts'
 import type { Path } from './interpolate.ts'
 import { VALUE_BYTES } from './limits.ts'
 import { getOrCreate } from './maps.ts'
+import { explainSyntaxError, NO_BREAK_SPACE_PROBLEM } from './yaml-errors.ts'
 
 export interface YamlDocument {
   /** Lacks the values with the tag `!reset`. */
@@ -24,8 +25,8 @@ export interface YamlDocument {
 
 export interface YamlOptions {
   readonly size: Allowance
-  /** For a text that a release has recorded. */
-  readonly allowsInvalidBytes: boolean
+  /** A text that a release has recorded must still be read, even with a damaged name or value. */
+  readonly isRecorded: boolean
 }
 
 /** A Compose file needs about ten levels. More would only exhaust the stack. */
@@ -64,26 +65,9 @@ export function parseYaml(saved: string, file: string, options: YamlOptions): re
     customTags: (tags) => [INTEGER, ...tags],
   })
   const [error] = documents.flatMap(({ errors }) => errors)
-  if (error !== undefined) throw invalidArgument('compose-file', `${file}:${explain(error, text, lines)}`)
+  if (error !== undefined) throw invalidArgument('compose-file', `${file}:${explainSyntaxError(error, text, lines)}`)
   const reader = new Reader(file, text, lines, options)
   return documents.map((document) => reader.read(document)).filter(({ value }) => value !== null)
-}
-
-const UNCLOSED = /^(Missing closing|Flow \w+ in block collection)/
-
-/**
- * Returns `line: problem`. Unlike Compose's library, ours ends a quoted text or a list in brackets at a line that is
- * not indented further than its key. It reports the end of the line before.
- */
-function explain({ code, message, pos: [offset] }: YAMLError, text: string, lines: LineCounter): string {
-  const { line } = lines.linePos(offset)
-  if (text.slice(lines.lineStarts[line - 1], lines.lineStarts[line]).includes('\u00A0'))
-    return `${line}: this line has a no-break space, as from a web page; replace it with a plain one`
-  const next = offset + text.slice(offset).search(/\S/)
-  if (next < offset || !UNCLOSED.test(message)) return `${line}: ${message}`
-  const what = code === 'MISSING_CHAR' ? 'quote' : 'bracket'
-  const advice = 'close it, or if the value continues here, indent this line further than its key'
-  return `${lines.linePos(next).line}: a ${what} before this line is not closed; ${advice}`
 }
 
 const isMergeKey = (key: unknown): boolean => isScalar(key) && typeof key.value === 'symbol'
@@ -179,10 +163,18 @@ class Reader {
     // As it was written, because an escape may stand for any character.
     const written = range ? this.#text.slice(range[0], range[1]) : ''
     this.#options.size.spend(written.length)
-    if (!this.#options.allowsInvalidBytes && hasInvalidBytes(written))
-      throw invalidEncoding(`${this.#file}:${this.#lineOf(node)}`)
+    if (!this.#options.isRecorded) this.#refuseDamage(node, written)
     // For Docker's YAML library, a number that overflows is text. `1234e567` is more likely the id of a commit.
     return (value === Infinity || value === -Infinity) && /\d/.test(source) ? source : value
+  }
+
+  /** Refuses valid YAML that would silently give another name or value than its author means. */
+  #refuseDamage(node: Scalar, written: string): void {
+    if (hasInvalidBytes(written)) throw invalidEncoding(`${this.#file}:${this.#lineOf(node)}`)
+    if (written.startsWith('\u00A0')) throw this.#errorAt(node, NO_BREAK_SPACE_PROBLEM)
+    // The message must not show the tag, which is likely a password.
+    if (written === '' && node.tag?.startsWith('!') === true && !hasTag(node, '!override'))
+      throw this.#errorAt(node, 'a value that starts with ! needs quotes, unless it is !reset or !override')
   }
 
   /** Returns the pairs that are written in a mapping, without `<<`. */

@@ -8,7 +8,7 @@ import type { ReleaseEffect } from '../../risks/index.ts'
 import { parseEnvFile as parseRawEnvFile } from '../../syntax/entries.ts'
 import { listReferences, parseEnvLines, type EnvLine } from '../env-file.ts'
 import { errorAt } from '../errors.ts'
-import { readText, resolveFilePath } from '../files.ts'
+import { findBackslashProblem, readText, resolveFilePath } from '../files.ts'
 import { escapeDollars, valueOf } from '../interpolate.ts'
 import { createSizeLimit, VALUE_BYTES } from '../limits.ts'
 import type { ComposeFile } from '../load.ts'
@@ -151,7 +151,12 @@ export class EnvFiles {
   readEnvironment(place: string, service: ComposeService, warn?: (text: string) => void): ServiceEnvironment {
     const files = this.#read(place, service)
     const absent = files.filter(({ exists, isKept }) => !exists && !isKept)
-    const missing = absent.find((file) => file.isRequired && this.fill(file).stored.size === 0)
+    const unfilled = absent.filter((file) => this.fill(file).stored.size === 0)
+    for (const { path } of unfilled) {
+      const problem = findBackslashProblem(path, (each) => this.#project.directory.read(each) !== undefined)
+      if (problem !== undefined) throw errorAt(`${place}.env_file`, `${place}.env_file: ${problem}`)
+    }
+    const missing = unfilled.find(({ isRequired }) => isRequired)
     if (missing !== undefined)
       throw errorAt(`${place}.env_file`, `${place}.env_file: open ${missing.path}: no such file or directory`, {
         envFile: missing.name,

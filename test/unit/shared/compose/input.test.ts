@@ -168,6 +168,32 @@ test('each path of a file may start with ~', () => {
   assert.equal(Configs?.[0]?.Data, btoa('hello'))
 })
 
+describe('a path with backslashes', () => {
+  const PROBLEM = { message: /^compose.yaml:2: .* a backslash separates directories only on Windows/ }
+
+  test('does not skip an optional env file', () => {
+    const files = { 'compose.yaml': web(String.raw`image: a, env_file: [{ path: .\conf\web.env, required: false }]`) }
+    assert.throws(() => release({ ...files, 'conf/web.env': 'A=1' }), PROBLEM)
+    assert.doesNotThrow(() => release(files))
+    assert.doesNotThrow(() => release({ ...files, 'conf/web.env': 'A=1', '.\\conf\\web.env': 'A=1' }))
+  })
+
+  test('does not turn a directory into an empty volume', () => {
+    const file = load({ 'compose.yaml': web(String.raw`image: a, volumes: ['.\html:/html']`) })
+    const checkWith = (existing: string) => {
+      const inspect = (path: string) => (path === existing ? ({ kind: 'directory', names: [] } as const) : undefined)
+      checkProject({ ...file, directory: { ...file.directory, inspect } }, 'shop')
+    }
+    assert.throws(() => checkWith('/shop/html'), PROBLEM)
+    assert.doesNotThrow(() => checkWith('/shop/.\\html'))
+  })
+})
+
+test('a tag with a value is ignored, and !override may have none', () => {
+  const text = 'x-role: !Ref web\nservices:\n  web:\n    user: me\n    hostname: !override\n'
+  assert.equal(print({ 'compose.yaml': text }, 'services.web.user'), 'me')
+})
+
 describe('an error names the line and its cause', () => {
   const service = (lines: string): string => `services:\n  web:\n    image: a\n${lines}`
   const CASES: Record<string, [text: string | Buffer, message: RegExp]> = {
@@ -181,6 +207,17 @@ describe('an error names the line and its cause', () => {
     ],
     'a merged list': [`x-a: &a [A=1]\n${service('    environment:\n      <<: *a\n')}`, /:6: << merges only maps/],
     'a no-break space': [service('    user:\u00A0me\n    init: true\n'), /:4: this line has a no-break space/],
+    'a key after no-break spaces': [service('    environment:\n      \u00A0A: b\n'), /:5: .* no-break space/],
+    'a key that is indented too far': [service('\n     init: true\n'), /:5: this line continues the value of line 3/],
+    'a colon in a value': [service('    command: echo a: b\n'), /:4: a value that contains ": " needs quotes/],
+    'no space after a colon': [service('    user:me\n    init: true\n'), /:4: a key needs a colon and a space/],
+    'a tab': [service('\tinit: true\n'), /:4: this line is indented with a tab/],
+    'a star': [service('    environment:\n      HOSTS: *\n'), /:5: a value that starts with \* needs quotes/],
+    'an at sign': [service('    user: @me\n'), /:4: a value that starts with this character needs quotes/],
+    'a password like a tag': [service('    environment:\n      A: !hush\n'), /:5: .* ! needs quotes(?!.*hush)/],
+    'a backslash in double quotes': [service('    user: "a\\Uhush"\n'), /:4: a backslash .* single quotes(?!.*hush)/],
+    'a variable in brackets': [service('    ports: [${PORT}:80]\n'), /:4: in brackets, a value with .* needs quotes/],
+    'a merge conflict': [service('<<<<<<< HEAD\n    user: a\n=======\n>>>>>>> b\n'), /:4: a merge conflict of git/],
     'a repeated key': [service('    image: b\n'), /:4: the key image is already defined at line 3/],
     'a template without quotes': [service('    hostname: {{.Node.ID}}\n'), /:4: a key must be a text; put quotes/],
     'a wrong key in the second document': [service(`---\n${web('nosuch: 1')}`), /:6: services.web Additional/],
