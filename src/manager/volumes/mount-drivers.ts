@@ -6,11 +6,12 @@ import { MountType } from '../../../proto/gen/objects.ts'
 import type { Driver, Mount, Service, ServiceSpec, Volume } from '../../../proto/gen/objects.ts'
 import { failedPrecondition } from '../../shared/base/errors.ts'
 import { STACK_LABEL } from '../../shared/base/stack-labels.ts'
+import { nameOf } from '../../shared/service-spec/lookups.ts'
 import { containerOf } from '../facts/service-state.ts'
 import { volumeKeys, type ReadView } from '../store/index.ts'
 import { traitsOf } from './drivers.ts'
 import { toVolumeReference } from './find.ts'
-import { driverOfMount, expandFor, isVolumeOf, slotsClaiming, toUser } from './mounts.ts'
+import { driverOfMount, expandFor, isVolumeOf, servicesUsing, slotsClaiming, toUser } from './mounts.ts'
 
 export const listNamedMounts = (service: Pick<Service, 'spec'> | undefined): readonly Mount[] =>
   (containerOf(service?.spec)?.mounts ?? []).filter(({ type, source }) => type === MountType.VOLUME && source !== '')
@@ -32,7 +33,7 @@ export function checkMountDrivers(view: ReadView, service: Service): readonly st
     const volumes = findMountedVolumes(view, service, mount)
     return volumes.length === 0
       ? warnOfUntracked(mount, before)
-      : volumes.flatMap((volume) => compare(volume, toVolumeReference(view, volume), mount, before))
+      : volumes.flatMap((volume) => compare(view, volume, mount, before))
   })
   return [...new Set(warnings)].map((text) => `${service.spec?.annotations?.name ?? ''}: ${text}`)
 }
@@ -46,12 +47,12 @@ export function findMountedVolumes(view: ReadView, service: Service, { source }:
   return (claimed.length > 0 ? claimed : named).filter(({ removing }) => !removing)
 }
 
-function compare(volume: Volume, reference: string, mount: Mount, before: Mount | undefined): readonly string[] {
+function compare(view: ReadView, volume: Volume, mount: Mount, before: Mount | undefined): readonly string[] {
   const requested = driverOfMount(mount)
   const present = volume.operation?.driver ?? volume.driver
   const isChanged = before !== undefined && formatDriver(driverOfMount(before)) !== formatDriver(requested)
   const isTracked = traitsOf(requested) !== undefined
-  const fix = `"essaim volume update ${formatDriver(requested)} ${reference}"`
+  const fix = `"essaim volume update ${formatDriver(requested)} ${toVolumeReference(view, volume)}"`
   if (isTracked && requested.name === present?.name)
     return Object.entries(requested.options).some(([key, value]) => present.options[key] !== value)
       ? [`volume ${volume.name} keeps its options; to change them, run ${fix}`]
@@ -63,18 +64,18 @@ function compare(volume: Volume, reference: string, mount: Mount, before: Mount 
     `volume ${volume.name} exists on node ${volume.hostname} with the driver ${present?.name ?? ''}, and a deployment does not ` +
     (isTracked
       ? `convert it; to keep its data, first run ${fix}`
-      : `change its driver or options; take another name, or ${adviseOnRemoval(mount, reference, before)}`)
+      : `change its driver or options; take another name, or give its data up with ${formatRemoval(view, volume)}`)
   // Only warn if the volume was converted after the service was deployed, or if it is an unclaimed leftover that the
   // tasks may never use.
   if (before === undefined ? !isTracked && volume.claims.length === 0 : !isChanged) return [text]
   throw failedPrecondition('volume-driver-differs', text, { facts: { field: 'TaskTemplate.ContainerSpec.Mounts' } })
 }
 
-/** The cluster refuses to remove a volume while a service mounts it, even one whose tasks only fail. */
-function adviseOnRemoval(mount: Mount, reference: string, before: Mount | undefined): string {
-  if (before === undefined) return `remove it with "essaim volume rm ${reference}"`
-  const stop = STACK_LABEL in (mount.volume?.labels ?? {}) ? 'run "essaim compose down"' : 'scale the service to 0'
-  return `give its data up: ${stop}, and then run "essaim volume rm --force ${reference}"`
+/** The cluster refuses to remove a volume while a service mounts it, even one that is down. */
+function formatRemoval(view: ReadView, volume: Volume): string {
+  const names = servicesUsing(view, volume).map(nameOf)
+  const removal = `"essaim volume rm ${toVolumeReference(view, volume)}"`
+  return names.length === 0 ? removal : `"essaim service rm ${names.join(' ')}" and then ${removal}`
 }
 
 /** The nodes give such a volume the options of each task's own mount. */

@@ -25,7 +25,7 @@ export interface YamlDocument {
 
 export interface YamlOptions {
   readonly size: Allowance
-  /** A text that a release has recorded must still be read, even with a damaged name or value. */
+  /** A text that a release has recorded must still be read, even with a corrupt name or value. */
   readonly isRecorded: boolean
 }
 
@@ -163,13 +163,13 @@ class Reader {
     // As it was written, because an escape may stand for any character.
     const written = range ? this.#text.slice(range[0], range[1]) : ''
     this.#options.size.spend(written.length)
-    if (!this.#options.isRecorded) this.#refuseDamage(node, written)
+    if (!this.#options.isRecorded) this.#refuseMisreading(node, written)
     // For Docker's YAML library, a number that overflows is text. `1234e567` is more likely the id of a commit.
     return (value === Infinity || value === -Infinity) && /\d/.test(source) ? source : value
   }
 
   /** Refuses valid YAML that would silently give another name or value than its author means. */
-  #refuseDamage(node: Scalar, written: string): void {
+  #refuseMisreading(node: Scalar, written: string): void {
     if (hasInvalidBytes(written)) throw invalidEncoding(`${this.#file}:${this.#lineOf(node)}`)
     if (written.startsWith('\u00A0')) throw this.#errorAt(node, NO_BREAK_SPACE_PROBLEM)
     // The message must not show the tag, which is likely a password.

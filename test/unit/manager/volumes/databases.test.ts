@@ -161,13 +161,7 @@ const DRIVER_CASES: Readonly<Record<string, readonly [Options | undefined, Optio
     {},
     NFS,
     'local',
-    /^refused.*take another name.*scale the service to 0.*rm --force data@a/,
-  ],
-  "the refusal of a stack's new device says how to free the old volume": [
-    {},
-    { ...NFS, labels: { 'com.docker.stack.namespace': 'shop' } },
-    'local',
-    /^refused.*"essaim compose down", and then run "essaim volume rm --force data@a"/,
+    /^refused.*take another name, .* "essaim service rm db" and then "essaim volume rm data@a"/,
   ],
   'an unchanged mount of a converted volume gets a warning': [
     { driverName: 'local' },
