@@ -126,14 +126,6 @@ export function listUnkeptDirectories(view: ReadView, service: Service, task: Ta
   return writableMounts(task.spec).length > 0 ? [] : server.directories.slice(0, 1)
 }
 
-/** Returns the server of a started task whose files are in its container, because its image declares no volume. */
-export function findServerWithoutVolume(view: ReadView, service: Service, task: Task): DatabaseServer | undefined {
-  const server = findUnmountedServer(task)
-  if (server === undefined || hasMountedDatabase(view, service)) return undefined
-  const isInVolume = (directory: string): boolean => listPathsOf(task).some((path) => isWithin(directory, path))
-  return server.directories.some(isInVolume) ? undefined : server
-}
-
 /**
  * Removes the volumes that go with the service. Call this in the transaction that removes it. They stay if it writes to
  * a named volume: its user expects the data to last, and may have mistyped the path.

@@ -3,9 +3,8 @@ import { isDeepStrictEqual } from 'node:util'
 import { MountType, UpdateOrder, type Mount, type Service, type ServiceSpec } from '../../../proto/gen/objects.ts'
 import { SCRATCH_LABEL } from '../../shared/api-types/slot-volumes.ts'
 import { findMountTarget } from '../../shared/service-spec/database-mounts.ts'
-import { findServiceDatabase, SHARED_LABEL, type DatabaseServer } from '../../shared/service-spec/databases.ts'
+import { findServiceDatabase, SHARED_LABEL } from '../../shared/service-spec/databases.ts'
 import { goesWithService, listDroppedSlotVolumes } from '../../shared/service-spec/slot-volumes.ts'
-import { hasProcess } from '../../shared/service-spec/process.ts'
 import { warnOfDockerFiles } from '../../shared/volumes/docker-root.ts'
 import { containerOf } from '../facts/service-state.ts'
 import type { ReadView } from '../store/index.ts'
@@ -22,7 +21,6 @@ import { traitsOf } from './drivers.ts'
 import { driverOfMount, listImageVolumes, servicesUsing, trackedMounts } from './mounts.ts'
 import { describeLostDatabase, listLeftMounts } from './separation.ts'
 import { listDirectoryNames } from './directories.ts'
-import { findServerWithoutVolume } from './unnamed-databases.ts'
 
 const nameOf = ({ spec }: Service): string => spec?.annotations?.name ?? ''
 const listWritten = ({ spec }: Service): readonly Mount[] =>
@@ -58,9 +56,6 @@ export function warnOfLostData(view: ReadView, old: Service): readonly string[] 
   const next = view.get('service', old.id)?.spec
   if (next === undefined) return []
   const name = nameOf(old)
-  const running = [...view.tasks({ serviceId: old.id })].find(({ status }) => hasProcess(status))
-  const server = running && findServerWithoutVolume(view, old, running)
-  if (server && !isDeepStrictEqual(old.spec?.task, next.task)) return [`${name}: ${formatNoVolume(server, old.spec)}`]
   const remedy = `the files stay there, and "essaim service rollback ${name}" returns to them`
   const loss = describeLostDatabase(view, old, next)
   if (loss !== undefined) return [`${name}: the database ${loss}; ${remedy}`]
@@ -88,18 +83,15 @@ export function warnOfStranding(view: ReadView, old: Service, nowMs: number): re
   return cause === undefined ? [] : [`${nameOf(old)}: the service stops for as long as ${cause}`]
 }
 
-/** Warns about a database whose image declares no volume. The spec must have its slot volumes, as in a release. */
+/** Warns about a database for which a release has found no slot volume, as only its image knows the directory. */
 export function warnOfNoVolume({ spec }: Service): readonly string[] {
   const server = findServiceDatabase(spec?.task)
   const mayKeep = containerOf(spec)?.mounts.some(
     ({ type, source, readOnly }) => !readOnly && (source !== '' || type === MountType.TMPFS),
   )
-  return server === undefined || server.database.mayHaveNoFiles || mayKeep ? [] : [formatNoVolume(server, spec)]
-}
-
-function formatNoVolume(server: DatabaseServer, spec: ServiceSpec | undefined): string {
+  if (server === undefined || server.database.mayHaveNoFiles || mayKeep) return []
   const target = findMountTarget(server, containerOf(spec)?.image ?? '') ?? "the server's directory"
-  return `${server.database.title} has no volume, so each new task starts with an empty database; mount one at ${target}`
+  return [`${server.database.title} has no volume, so each new task starts with an empty database; mount one at ${target}`]
 }
 
 function warnOfReplicas(view: ReadView, service: Service, guarded: readonly Mount[]): readonly string[] {

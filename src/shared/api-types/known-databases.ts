@@ -94,7 +94,7 @@ export const DATABASES: readonly Database[] = [
     programs: ['etcd'],
     directoryOption: / --data-dir[= ](\/\S*)/,
     directoryVariables: ['ETCD_DATA_DIR'],
-    directories: ['/bitnami/etcd/data'],
+    directories: ['/bitnami/etcd/data', '/default.etcd'],
     files: ['member/wal'],
   },
   {

@@ -5,6 +5,7 @@
  * Source: their Dockerfiles.
  */
 import { repositoryOf } from '../syntax/image-reference.ts'
+import { splitSuffixes } from '../syntax/image-name.ts'
 import type { DatabaseServer } from './databases.ts'
 
 /** By the end of the repository's name. */
@@ -28,7 +29,7 @@ export function findMountTarget({ database, directories }: DatabaseServer, image
   if (bitnami !== undefined) return `/bitnami/${bitnami}`
   if (database.kind !== 'postgres') return first
   // Such as `17-3.5`, `0.8.0-pg17` or `latest`.
-  const tag = image.replace(/@.*/, '').slice(repository.length + 1)
+  const tag = splitSuffixes(image).tag ?? ''
   const version = Number(/pg(\d+)/.exec(tag)?.[1] ?? /^\d+/.exec(tag)?.[0] ?? Infinity)
   return version >= FIRST_VERSIONED_POSTGRES ? '/var/lib/postgresql' : first
 }

@@ -586,7 +586,7 @@ test('a database keeps its newer server if a rollback with data restores only an
 
 test('a database keeps its volume in a rollback with data to a release in which it had none', async () => {
   const scene = await startShop({ db: { volume: '' } })
-  await scene.deploy(version(2))
+  await scene.deploy(await scene.accept(version(2), 'anonymous-data:shop_db'))
   await scene.deploy(WITH_DATA)
   assert.equal(volumeOf(scene, 'shop_files').epoch, 1)
   const mounts = listDataMounts(scene.view.byName('service', 'shop_db')[0]?.spec?.task)
