@@ -2,7 +2,7 @@
 import { EssaimError, failedPrecondition } from '../../shared/base/errors.ts'
 import type { Cli } from '../command.ts'
 import type { ClusterFile, SectionName } from './schema.ts'
-import type { PlanContext, Section, SettingStep } from './section.ts'
+import type { ClusterPlanContext, FileSection, SettingStep } from './section.ts'
 import { alerts } from './sections/alerts.ts'
 import { api, dashboard } from './sections/api.ts'
 import { backups } from './sections/backups.ts'
@@ -16,7 +16,7 @@ import { users } from './sections/users.ts'
  * In the order of their steps. `swarm` is first, because only its update checks its values. The dashboard needs the
  * ingress, and users need one of the two ways in. A stack needs its grants before it gets a deployer.
  */
-const SECTIONS: { readonly [Name in SectionName]-?: Section<Name> } = {
+const SECTIONS: { readonly [Name in SectionName]-?: FileSection<Name> } = {
   swarm,
   nodes,
   http,
@@ -56,11 +56,11 @@ export async function readCluster(cli: Cli): Promise<ClusterFile> {
 export async function planCluster(cli: Cli, file: ClusterFile, prunes: boolean): Promise<ClusterPlan> {
   await requireCurrentManagers(cli)
   const leftovers: string[] = []
-  const context: PlanContext = { cli, file, prunes, noteLeftover: (subject) => void leftovers.push(subject) }
+  const context: ClusterPlanContext = { cli, file, prunes, noteLeftover: (subject) => void leftovers.push(subject) }
   const steps: SettingStep[] = []
   for (const name of NAMES) {
     const wanted = file[name]
-    const section: Section<SectionName> = SECTIONS[name]
+    const section: FileSection<SectionName> = SECTIONS[name]
     if (wanted !== undefined) steps.push(...(await section.plan(wanted, context)))
   }
   return { steps, leftovers }

@@ -15,7 +15,7 @@ export interface SettingStep {
   run(): Promise<unknown>
 }
 
-export interface PlanContext {
+export interface ClusterPlanContext {
   readonly cli: Cli
   /** The whole file, because some sections depend on others. */
   readonly file: ClusterFile
@@ -24,11 +24,11 @@ export interface PlanContext {
   noteLeftover(subject: string): void
 }
 
-export interface Section<Name extends SectionName> {
+export interface FileSection<Name extends SectionName> {
   /** Returns what the cluster has. A stored credential is `STORED`. */
   read(cli: Cli): Promise<SectionOf<Name>>
   /** Checks the section, and returns the steps that make the cluster agree with it. Changes nothing. */
-  plan(wanted: SectionOf<Name>, context: PlanContext): Promise<readonly SettingStep[]>
+  plan(wanted: SectionOf<Name>, context: ClusterPlanContext): Promise<readonly SettingStep[]>
 }
 
 /** These stand for credentials, which the cluster never returns. */
@@ -103,7 +103,7 @@ export function mergeEntries<T extends object>(
   present: T,
   wanted: T,
   subject: string,
-  { prunes, noteLeftover }: Pick<PlanContext, 'prunes' | 'noteLeftover'>,
+  { prunes, noteLeftover }: Pick<ClusterPlanContext, 'prunes' | 'noteLeftover'>,
 ): T {
   if (prunes) return wanted
   for (const key of Object.keys(present)) if (!Object.hasOwn(wanted, key)) noteLeftover(`${subject}.${key}`)
@@ -111,7 +111,7 @@ export function mergeEntries<T extends object>(
 }
 
 /** Returns the names of the entries that `--prune` removes. */
-export function listPruned(present: object, wanted: object, subject: string, context: PlanContext): string[] {
+export function listPruned(present: object, wanted: object, subject: string, context: ClusterPlanContext): string[] {
   const kept = mergeEntries(present, wanted, subject, context)
   return Object.keys(present).filter((name) => !Object.hasOwn(kept, name))
 }

@@ -32,12 +32,12 @@ const CHALLENGE = z.object({
 })
 const AUTHORIZATION = z.object({ status: z.string(), challenges: z.nullish(z.array(CHALLENGE)) })
 
-export type Order = z.infer<typeof ORDER>
-export type Challenge = z.infer<typeof CHALLENGE>
+export type AcmeOrder = z.infer<typeof ORDER>
+export type AcmeChallenge = z.infer<typeof CHALLENGE>
 
-export interface Authorization {
+export interface AcmeAuthorization {
   readonly status: string
-  readonly challenges: readonly Challenge[]
+  readonly challenges: readonly AcmeChallenge[]
 }
 
 export interface AuthorityOptions {
@@ -106,12 +106,12 @@ export class Authority {
     return locationOf(await this.#post(newOrder, { identifiers: [{ type: 'dns', value: domain }] }))
   }
 
-  async fetchOrder(url: string): Promise<Order> {
+  async fetchOrder(url: string): Promise<AcmeOrder> {
     return parseReply(ORDER, await this.#post(url))
   }
 
   /** An order for one name has one authorization. */
-  async fetchAuthorization(order: Order): Promise<Authorization> {
+  async fetchAuthorization(order: AcmeOrder): Promise<AcmeAuthorization> {
     const url = order.authorizations?.[0]
     if (url === undefined) throw refusal(order.error)
     const { status, challenges } = parseReply(AUTHORIZATION, await this.#post(url))
@@ -124,17 +124,17 @@ export class Authority {
   }
 
   /** Asks the authority to check the challenge. */
-  async submit({ url }: Challenge): Promise<void> {
+  async submit({ url }: AcmeChallenge): Promise<void> {
     await this.#post(url, {})
   }
 
   /** @param request a certificate request in DER */
-  async finalize({ finalize }: Order, request: Buffer): Promise<Order> {
+  async finalize({ finalize }: AcmeOrder, request: Buffer): Promise<AcmeOrder> {
     return parseReply(ORDER, await this.#post(finalize ?? '', { csr: request.toString('base64url') }))
   }
 
   /** Returns the chain as PEM. */
-  async fetchCertificate({ certificate }: Order): Promise<string> {
+  async fetchCertificate({ certificate }: AcmeOrder): Promise<string> {
     return (await this.#post(certificate ?? '')).text
   }
 

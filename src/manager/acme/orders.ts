@@ -16,7 +16,7 @@ import { deadlineExceeded, EssaimError, hasCode, messageOf, unavailable } from '
 import type { Logger } from '../../shared/base/logger.ts'
 import { toSafeText } from '../../shared/base/safe-text.ts'
 import type { Store } from '../store/contract.ts'
-import { Authority, parseProblem, refusal, type Authorization, type Order } from './authority.ts'
+import { Authority, parseProblem, refusal, type AcmeAuthorization, type AcmeOrder } from './authority.ts'
 import { changeRecord, recordNameFor, untilVisible, type DnsAccess } from './dns.ts'
 import { createKey, createRequest } from './keys.ts'
 import { readKeyedChain } from './own.ts'
@@ -123,7 +123,7 @@ async function prove(
   context: Context,
   authority: Authority,
   step: OrderStep,
-  authorization: Authorization,
+  authorization: AcmeAuthorization,
 ): Promise<void> {
   const { status, challenges } = authorization
   const isRetry = certificateOf(context, step.domain).failure?.refused === false
@@ -158,7 +158,7 @@ async function untilChanged(
   authority: Authority,
   url: string,
   status: string,
-): Promise<Order> {
+): Promise<AcmeOrder> {
   const limitMs = clock.monotonicMs() + DECISION_LIMIT_MS
   for (let pollMs = DECISION_POLL.firstMs; ; pollMs = Math.min(2 * pollMs, DECISION_POLL.maxMs)) {
     const { retryAfterMs } = authority
@@ -175,7 +175,7 @@ async function untilChanged(
 }
 
 /** @throws unavailable `acme-challenge-failing` if a check has failed, and the authority allows another */
-async function throwIfChallengeFails(authority: Authority, order: Order): Promise<void> {
+async function throwIfChallengeFails(authority: Authority, order: AcmeOrder): Promise<void> {
   const { challenges } = await authority.fetchAuthorization(order)
   const { detail } = parseProblem(challenges.find(({ status }) => status === 'processing')?.error)
   if (detail === undefined) return

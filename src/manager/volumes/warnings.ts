@@ -91,7 +91,9 @@ export function warnOfNoVolume({ spec }: Service): readonly string[] {
   )
   if (server === undefined || server.database.mayHaveNoFiles || mayKeep) return []
   const target = findMountTarget(server, containerOf(spec)?.image ?? '') ?? "the server's directory"
-  return [`${server.database.title} has no volume, so each new task starts with an empty database; mount one at ${target}`]
+  return [
+    `${server.database.title} has no volume, so each new task starts with an empty database; mount one at ${target}`,
+  ]
 }
 
 function warnOfReplicas(view: ReadView, service: Service, guarded: readonly Mount[]): readonly string[] {

@@ -3,7 +3,7 @@ import type { AlertPlan, AlertTarget } from '../../../shared/api-types/status.ts
 import type { Cli } from '../../command.ts'
 import type { EntryOf, SectionOf } from '../schema.ts'
 import { createRenaming, describeCredential, inPlace, listDifferences, listPruned, refuse } from '../section.ts'
-import { withoutEmpty, type Section, type SettingStep } from '../section.ts'
+import { withoutEmpty, type FileSection, type SettingStep } from '../section.ts'
 
 type AlertEntry = EntryOf<'alerts'>
 
@@ -36,7 +36,7 @@ async function planTarget(
   return [{ change: { Action: present ? 'update' : 'create', Kind: 'alert', Name, Fields }, run }]
 }
 
-export const alerts: Section<'alerts'> = {
+export const alerts: FileSection<'alerts'> = {
   read,
   async plan(wanted, context) {
     const { cli } = context

@@ -1,7 +1,7 @@
 /** The sections `api` and `dashboard`, which are the two ways in for users. */
 import type { Cli } from '../../command.ts'
 import type { SectionOf } from '../schema.ts'
-import { listDifferences, refuse, toDisablingStep, type PlanContext, type Section } from '../section.ts'
+import { listDifferences, refuse, toDisablingStep, type ClusterPlanContext, type FileSection } from '../section.ts'
 
 /** Returns undefined for a caller on a manager's own socket or over SSH, whom no setting can lock out. */
 export async function findCallingUser(cli: Cli): Promise<string | undefined> {
@@ -23,14 +23,17 @@ async function readDashboard(cli: Cli): Promise<SectionOf<'dashboard'>> {
 }
 
 /** Returns whether a part is on once the file has been applied. */
-export async function willBeEnabled(name: 'api' | 'dashboard' | 'http', { cli, file }: PlanContext): Promise<boolean> {
+export async function willBeEnabled(
+  name: 'api' | 'dashboard' | 'http',
+  { cli, file }: ClusterPlanContext,
+): Promise<boolean> {
   const wanted = file[name]
   if (wanted !== undefined) return wanted.enabled !== false
   if (name === 'dashboard') return (await readDashboard(cli)).enabled === true
   return (await cli.client().call(name === 'api' ? 'GET /api' : 'GET /http')).Enabled
 }
 
-export const api: Section<'api'> = {
+export const api: FileSection<'api'> = {
   read: readApi,
   async plan(wanted, { cli }) {
     const client = cli.client()
@@ -60,7 +63,7 @@ export const api: Section<'api'> = {
   },
 }
 
-export const dashboard: Section<'dashboard'> = {
+export const dashboard: FileSection<'dashboard'> = {
   read: readDashboard,
   async plan(wanted, context) {
     const { cli, file } = context

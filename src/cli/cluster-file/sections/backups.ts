@@ -3,7 +3,7 @@ import type { BackupEnableRequest, BackupPlan, BackupSettingsJson } from '../../
 import type { Cli } from '../../command.ts'
 import type { SectionOf } from '../schema.ts'
 import { createRenaming, describeCredential, inPlace, listDifferences, toDisablingStep } from '../section.ts'
-import { withoutEmpty, type Section } from '../section.ts'
+import { withoutEmpty, type FileSection } from '../section.ts'
 
 type BackupsSection = SectionOf<'backups'>
 
@@ -38,7 +38,7 @@ async function enable(cli: Cli, body: BackupEnableRequest): Promise<void> {
   cli.stdout.write(`Store the recovery key outside the cluster. Without it, nobody can restore one. ${place}\n`)
 }
 
-export const backups: Section<'backups'> = {
+export const backups: FileSection<'backups'> = {
   read,
   async plan(wanted, { cli }) {
     const client = cli.client()

@@ -4,7 +4,7 @@ import { ageNs, formatDuration, formatExactSize, sizeBytes } from '../../../shar
 import { toLines } from '../../output/releases.ts'
 import type { EntryOf } from '../schema.ts'
 import { createRenaming, describeCredential, inPlace, listDifferences, listPruned, refuse } from '../section.ts'
-import type { PlanContext, SettingStep } from '../section.ts'
+import type { ClusterPlanContext, SettingStep } from '../section.ts'
 
 export type GitEntry = NonNullable<EntryOf<'stacks'>['git']>
 
@@ -62,7 +62,7 @@ function toUpdate(
   place: string,
   wanted: GitEntry,
   present: GitEntry | undefined,
-  context: PlanContext,
+  context: ClusterPlanContext,
 ): StackGitUpdate {
   const { url, token, registries = {}, previews } = wanted
   if (url === undefined || url.includes('#')) throw refuse(`${place} needs a url, and its branch under the key branch`)
@@ -84,7 +84,7 @@ export async function planGit(
   stack: string,
   wanted: GitEntry | undefined,
   present: GitEntry | undefined,
-  context: PlanContext,
+  context: ClusterPlanContext,
 ): Promise<readonly SettingStep[]> {
   const { cli } = context
   const client = cli.client()

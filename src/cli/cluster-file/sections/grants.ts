@@ -4,7 +4,7 @@ import { formatExactSize, sizeBytes } from '../../../shared/base/units.ts'
 import { describeExcess, listExcess, untilStopped } from '../../user/revocation.ts'
 import type { EntryOf } from '../schema.ts'
 import { createRenaming, inPlace, listDifferences, mergeEntries, refuse, withoutEmpty } from '../section.ts'
-import type { PlanContext, SettingStep } from '../section.ts'
+import type { ClusterPlanContext, SettingStep } from '../section.ts'
 
 type Permissions = Pick<EntryOf<'stacks'>, 'grants' | 'limits'>
 
@@ -52,7 +52,7 @@ function toSpec(stack: string, { grants = {}, limits = {} }: Permissions): UserS
 }
 
 /** Returns whether the file gives the stack a deployer, or a repository without an admin's permissions. */
-function isDelegatedByFile(stack: string, wanted: EntryOf<'stacks'>, { file }: PlanContext): boolean {
+function isDelegatedByFile(stack: string, wanted: EntryOf<'stacks'>, { file }: ClusterPlanContext): boolean {
   const users = Object.values(file.users ?? {})
   return wanted.git?.admin === false || users.some(({ role, stacks }) => role === 'deployer' && stacks?.includes(stack))
 }
@@ -60,7 +60,7 @@ function isDelegatedByFile(stack: string, wanted: EntryOf<'stacks'>, { file }: P
 export async function planGrants(
   stack: string,
   wanted: EntryOf<'stacks'>,
-  context: PlanContext,
+  context: ClusterPlanContext,
 ): Promise<readonly SettingStep[]> {
   const { cli } = context
   const place = `stacks.${stack}`
@@ -105,7 +105,7 @@ export async function planGrants(
   return [{ change: { Action: 'update', Kind: 'stack', Name: stack, Fields }, consequences, run }]
 }
 
-export async function hasServices(stack: string, { cli }: PlanContext): Promise<boolean> {
+export async function hasServices(stack: string, { cli }: ClusterPlanContext): Promise<boolean> {
   const { Services } = await cli.client().call('GET /stacks/{name}/containment', { params: { name: stack } })
   return Services.length > 0
 }

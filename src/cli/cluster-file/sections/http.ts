@@ -1,7 +1,7 @@
 /** The section `http`: the settings of `http enable`. */
 import type { Cli } from '../../command.ts'
 import type { SectionOf } from '../schema.ts'
-import { createRenaming, inPlace, listDifferences, toDisablingStep, type Section } from '../section.ts'
+import { createRenaming, inPlace, listDifferences, toDisablingStep, type FileSection } from '../section.ts'
 
 const FIELDS = createRenaming({
   http_port: 'HttpPort',
@@ -25,7 +25,7 @@ async function read(cli: Cli): Promise<SectionOf<'http'>> {
   return status.Enabled ? { enabled: true, ...FIELDS.toKeys(status) } : { enabled: false }
 }
 
-export const http: Section<'http'> = {
+export const http: FileSection<'http'> = {
   read,
   async plan(wanted, { cli }) {
     const client = cli.client()

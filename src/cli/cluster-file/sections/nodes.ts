@@ -4,7 +4,7 @@ import { splitConstraint } from '../../../shared/syntax/constraint.ts'
 import type { Cli } from '../../command.ts'
 import type { NodeObject } from '../../swarm-types.ts'
 import { listLabelDifferences, mergeEntries, refuse } from '../section.ts'
-import type { PlanContext, Section, SettingStep } from '../section.ts'
+import type { ClusterPlanContext, FileSection, SettingStep } from '../section.ts'
 
 type NodeLabels = Readonly<Record<string, string>>
 
@@ -43,7 +43,7 @@ async function listConsequences(cli: Cli, node: NodeObject, labels: NodeLabels):
   })
 }
 
-async function planNode(name: string, node: NodeObject, context: PlanContext): Promise<readonly SettingStep[]> {
+async function planNode(name: string, node: NodeObject, context: ClusterPlanContext): Promise<readonly SettingStep[]> {
   const { cli, file } = context
   const present = node.Spec.Labels ?? {}
   const wanted = new Map(Object.entries(file.nodes ?? {})).get(name)?.labels ?? {}
@@ -61,7 +61,7 @@ async function planNode(name: string, node: NodeObject, context: PlanContext): P
   return [{ change: { Action: 'update', Kind: 'node', Name: name, Fields }, consequences, run }]
 }
 
-export const nodes: Section<'nodes'> = {
+export const nodes: FileSection<'nodes'> = {
   async read(cli) {
     const labelled = [...(await listNodes(cli))].filter(([, { Spec }]) => Object.keys(Spec.Labels ?? {}).length > 0)
     return Object.fromEntries(labelled.map(([name, { Spec }]) => [name, { labels: Spec.Labels }]))

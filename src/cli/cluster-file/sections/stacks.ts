@@ -2,7 +2,13 @@
 import { STACK_ACCOUNT } from '../../../shared/api-types/users.ts'
 import type { Cli } from '../../command.ts'
 import type { EntryOf, SectionOf } from '../schema.ts'
-import { listDifferences, withoutEmpty, type PlanContext, type Section, type SettingStep } from '../section.ts'
+import {
+  listDifferences,
+  withoutEmpty,
+  type ClusterPlanContext,
+  type FileSection,
+  type SettingStep,
+} from '../section.ts'
 import { planGit, toGitEntry } from './git.ts'
 import { hasServices, planGrants, toPermissions } from './grants.ts'
 
@@ -28,7 +34,7 @@ async function planContainment(
   stack: string,
   { contained }: StackEntry,
   present: StackEntry,
-  context: PlanContext,
+  context: ClusterPlanContext,
 ): Promise<readonly SettingStep[]> {
   if (contained === undefined || contained === present.contained) return []
   const Fields = listDifferences(present.contained, contained, 'contained')
@@ -43,7 +49,7 @@ async function planContainment(
   ]
 }
 
-export const stacks: Section<'stacks'> = {
+export const stacks: FileSection<'stacks'> = {
   read,
   async plan(section, context) {
     const present = new Map(Object.entries(await read(context.cli)))

@@ -5,7 +5,7 @@ import type { Cli } from '../../command.ts'
 import { unlockKeyHint } from '../../swarm-spec.ts'
 import type { SectionOf } from '../schema.ts'
 import { createRenaming, listDifferences, listLabelDifferences, mergeEntries, refuse } from '../section.ts'
-import type { Section } from '../section.ts'
+import type { FileSection } from '../section.ts'
 
 type SwarmSettings = SectionOf<'swarm'>
 
@@ -85,7 +85,7 @@ async function update(cli: Cli, settings: SwarmSettings, locks: boolean): Promis
   cli.stdout.write(cli.stdout.isTTY ? await unlockKeyHint(client) : advice)
 }
 
-export const swarm: Section<'swarm'> = {
+export const swarm: FileSection<'swarm'> = {
   read,
   async plan(wanted, context) {
     const { labels: presentLabels = {}, ...present } = await read(context.cli)

@@ -6,7 +6,7 @@ import { toLines } from '../../output/releases.ts'
 import { printLink } from '../../user/keys.ts'
 import type { EntryOf } from '../schema.ts'
 import { inPlace, listDifferences, listPruned, mergeEntries, refuse, withoutEmpty } from '../section.ts'
-import type { PlanContext, Section, SettingStep } from '../section.ts'
+import type { ClusterPlanContext, FileSection, SettingStep } from '../section.ts'
 import { findCallingUser, refuseLockout, willBeEnabled } from './api.ts'
 
 type UserEntry = EntryOf<'users'>
@@ -34,7 +34,12 @@ async function listUsers(cli: Cli): Promise<ReadonlyMap<string, UserJson>> {
 }
 
 /** The stacks of another role would mean something else, so they are not kept. */
-function chooseEntry(name: string, wanted: UserEntry, present: UserEntry | undefined, context: PlanContext): UserEntry {
+function chooseEntry(
+  name: string,
+  wanted: UserEntry,
+  present: UserEntry | undefined,
+  context: ClusterPlanContext,
+): UserEntry {
   if (wanted.role === undefined) throw refuse(`users.${name}.role is required`)
   if (present?.role === wanted.role) return mergeEntries(present, wanted, `users.${name}`, context)
   // As with `user add`.
@@ -51,7 +56,7 @@ async function planUser(
   Name: string,
   wanted: UserEntry,
   stored: UserJson | undefined,
-  context: PlanContext,
+  context: ClusterPlanContext,
 ): Promise<readonly SettingStep[]> {
   const { cli } = context
   const client = cli.client()
@@ -89,7 +94,7 @@ function toRemovalStep(cli: Cli, Name: string): SettingStep {
   }
 }
 
-export const users: Section<'users'> = {
+export const users: FileSection<'users'> = {
   read: async (cli) => Object.fromEntries([...(await listUsers(cli))].map(([name, { Spec }]) => [name, toEntry(Spec)])),
   async plan(wanted, context) {
     const { cli } = context
