@@ -153,10 +153,17 @@ const SIBLINGS = {
   '': {
     shared: [],
     manager: ['shared'],
-    runtime: ['shared/base', 'shared/api-types', 'shared/dockerfile', 'shared/releases/built-images.ts', 'shared/tar'],
+    runtime: [
+      'shared/base',
+      'shared/api-types',
+      'shared/dockerfile',
+      'shared/releases/built-images.ts',
+      'shared/syntax',
+      'shared/tar',
+    ],
     overlay: ['shared/base', 'shared/ipam', 'shared/networks'],
     engine: [
-      'shared/syntax/ports.ts',
+      'shared/syntax',
       'shared/base',
       'shared/api-types',
       'shared/dockerfile',
@@ -248,7 +255,7 @@ const SIBLINGS = {
     'http-routes': ['base', 'api-types', 'service-spec/lookups.ts'],
     peer: ['base', 'api-types', 'volumes'],
     dockerfile: ['base', 'api-types', 'syntax'],
-    risks: ['base', 'api-types', 'releases', 'volumes'],
+    risks: ['base', 'api-types', 'releases', 'syntax', 'volumes'],
     compose: ['base', 'api-types', 'dockerfile', 'releases', 'risks', 'syntax'],
     'service-spec': ['base', 'api-types', 'causes', 'syntax'],
     constraint: ['base', 'ipam', 'syntax'],

@@ -43,7 +43,7 @@ export function describeCredential(isSet: boolean, isChanged = false): string | 
 
 export const refuse = (message: string): Error => invalidArgument('cluster-file', message)
 
-/** Adds the place in the file to the cluster's refusal of a value. */
+/** @throws the cluster's refusal of a value, with its place in the file */
 export async function inPlace<T>(place: string, check: Promise<T>): Promise<T> {
   try {
     return await check
@@ -118,15 +118,16 @@ export function listPruned(present: object, wanted: object, subject: string, con
 
 /** Converts between the keys of the file and the fields of the API, which the table gives for each key. */
 export function createRenaming<const Table extends Readonly<Record<string, string>>>(table: Table) {
-  const pairs = Object.entries(table)
-  const pick = (values: Readonly<Record<string, unknown>>, from: 0 | 1): object =>
+  const toField = Object.entries(table)
+  const toKey = toField.map(([key, field]) => [field, key] as const)
+  const rename = (values: Readonly<Record<string, unknown>>, pairs: readonly (readonly [string, string])[]): object =>
     Object.fromEntries(
-      pairs.flatMap((pair) => (values[pair[from]] === undefined ? [] : [[pair[1 - from], values[pair[from]]]])),
+      pairs.filter(([from]) => values[from] !== undefined).map(([from, to]) => [to, values[from]] as const),
     )
   return {
     toKeys: <Json extends Partial<Record<Table[keyof Table], unknown>>>(json: Json) =>
-      pick(json, 1) as { readonly [Key in keyof Table]: Json[Table[Key]] },
+      rename(json, toKey) as { readonly [Key in keyof Table]: Json[Table[Key]] },
     toFields: <Values extends Partial<Record<keyof Table, unknown>>>(values: Values) =>
-      pick(values, 0) as { readonly [Key in keyof Table as Table[Key]]?: NonNullable<Values[Key]> },
+      rename(values, toField) as { readonly [Key in keyof Table as Table[Key]]?: NonNullable<Values[Key]> },
   }
 }

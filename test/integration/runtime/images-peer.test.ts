@@ -117,7 +117,9 @@ describe('images from another node', () => {
     const { images } = await openStore(place, 'pruner')
     await images.ensure(`demo/web:1@${target}`, { policy: 'missing', peers: () => [peer(`good:${target}`)] })
     const countAfterPrune = async (code: string) => {
-      const swarm = { manager: { resumed: () => Promise.resolve() } } as never
+      const swarm = { manager: { resumed: () => Promise.resolve() } } as unknown as Parameters<
+        typeof imagesOfServices
+      >[0]
       const control = { listServices: () => Promise.reject(unavailable(code, 'no services')) }
       await images.prune(new Map([['dangling', ['false']]]), await imagesOfServices(swarm, control, images))
       return images.list({ all: true, filters: new Map() }).length

@@ -57,6 +57,7 @@ function isDelegatedByFile(stack: string, wanted: EntryOf<'stacks'>, { file }: C
   return wanted.git?.admin === false || users.some(({ role, stacks }) => role === 'deployer' && stacks?.includes(stack))
 }
 
+/** @throws invalid-argument `cluster-file` if the file delegates a stack that exceeds its grants */
 export async function planGrants(
   stack: string,
   wanted: EntryOf<'stacks'>,

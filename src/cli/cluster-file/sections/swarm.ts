@@ -72,8 +72,7 @@ function toSpec(settings: SwarmSettings): object {
   }
 }
 
-const read = async (cli: Cli): Promise<SwarmSettings> =>
-  toSettings((await cli.client().call('GET /swarm')).Spec as SwarmSpec)
+const read = async (cli: Cli): Promise<SwarmSettings> => toSettings((await cli.client().call('GET /swarm')).Spec)
 
 async function update(cli: Cli, settings: SwarmSettings, locks: boolean): Promise<void> {
   const client = cli.client()
