@@ -29,7 +29,9 @@ export function findUninterruptibleWork(view: ReadView, release: Release): strin
     if (stepState !== StepState.RUNNING) continue
     if (kind === StepKind.COPY) return 'the copy of the data'
     // The node takes this point between the old and the new server, and only for a release that is in progress.
-    if (points.some((point) => point.database === name && isOpen(point))) return `the upgrade of the database ${name}`
+    // Other points have no database, and steps for the whole stack have no name.
+    const awaitsOwnPoint = name !== '' && points.some((point) => point.database === name && isOpen(point))
+    if (awaitsOwnPoint) return `the upgrade of the database ${name}`
     const isMigration = services.some((entry) => entry.name === name && isAwaited(entry, services))
     if (kind === StepKind.JOB && isMigration && findLiveTask(view, serviceId, false)) return `the migration ${name}`
   }

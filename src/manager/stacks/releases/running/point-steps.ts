@@ -81,7 +81,8 @@ function describeNewest({ view, context }: Run, planned: ReleasePoint): string {
 function awaitCodePoints(run: Run): StepResult | undefined {
   for (const planned of run.release.points) {
     const { bestEffort, goal, volumeId, id } = planned
-    if (bestEffort?.dueAtMs === 0) change(run, planned, { bestEffort: { ...bestEffort, dueAtMs: run.nowMs } })
+    if (bestEffort?.dueAtMs === 0 && !isQueued(run, planned))
+      change(run, planned, { bestEffort: { ...bestEffort, dueAtMs: run.nowMs } })
     if (!bestEffort?.dueAtMs || !isOpen(planned)) continue
     if (goal === PointGoal.TAKE ? isJoint(run, planned) : isCopied(run, planned)) continue
     const { kind, limitMs } = chooseTimeout(run, planned)
@@ -98,6 +99,10 @@ function awaitCodePoints(run: Run): StepResult | undefined {
 /** Returns true for a best-effort point that is taken together with a declared one. */
 const isJoint = ({ release }: Run, { id }: ReleasePoint): boolean =>
   release.points.some((each) => each.id === id && each.bestEffort === undefined && each.failure === '')
+
+/** A node copies the volumes with the same id in turn, and the declared ones first. */
+const isQueued = (run: Run, { id }: ReleasePoint): boolean =>
+  run.release.points.some((each) => each.id === id && !each.bestEffort && isOpen(each) && !isCopied(run, each))
 
 export function advancePoints(run: Run, step: ReleaseStep): StepResult {
   if (hasEnded(step)) return CONTINUE

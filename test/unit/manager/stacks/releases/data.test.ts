@@ -46,7 +46,7 @@ import { VolumeWorker, volumeWorkers } from '../../../../sim/volume-worker.ts'
 import { keepCrashing, shop, startsOf, toRunRequest } from './shop.ts'
 
 type Changes = Readonly<Record<string, ServiceSketch>>
-type Refusal = () => PointResult | undefined
+type Refusal = (volume: string) => PointResult | undefined
 
 const WITH_DATA = ReleaseRequest.create({ stack: 'shop', target: { $case: 'rollback', value: { data: true } } })
 const NO_SPACE = PointResult.create({ state: PointState.FAILED, reason: 'its disk is full' })
@@ -80,10 +80,10 @@ async function startShop(changes: Changes = {}, refusal?: Refusal, seed = 1): Pr
 function respondToOrders(scene: ReleaseScene, refusal: Refusal | undefined): void {
   scene.cluster.clock.after(1_000, () => respondToOrders(scene, refusal))
   const responding = scene.cluster.leader()?.manager?.store.update((view) => {
-    for (const { id, nodeId, pointOrder: order } of view.list('volume')) {
+    for (const { id, name, nodeId, pointOrder: order } of view.list('volume')) {
       if (order === undefined) continue
       const result =
-        refusal?.() ??
+        refusal?.(name) ??
         PointResult.create({ state: order.goal === PointGoal.TAKE ? PointState.TAKEN : PointState.READY })
       writePointResult(view, view.get('node', nodeId)!, { volumeId: id, pointId: order.id, goal: order.goal, result })
     }
@@ -286,6 +286,33 @@ test('all volumes of a task get one point, although the migration mounts only on
     points.filter(({ bestEffort }) => bestEffort).map(({ volumeName }) => volumeName),
     ['shop_photos'],
   )
+})
+
+test('the time for a best-effort point starts when the declared points before it are copied', async () => {
+  const changes = { web: { replicas: 1, uploads: ['shop_files', 'shop_photos'] } }
+  const copying = new Set<string>()
+  const scene = await startShop(changes, (volume) => (copying.has(volume) ? PointResult.create() : undefined))
+  copying.add('shop_db').add('shop_photos')
+  const release = await scene.begin(version(2, changes))
+  await scene.run(60_000)
+  copying.delete('shop_db')
+  await scene.run(2_000)
+  copying.clear()
+  const { State, Notes } = await scene.end(release)
+  assert.equal(State, 'complete')
+  assert.doesNotMatch(Notes.join(), /no restore point/)
+})
+
+test('a release is replaced while it waits for the point before its migration', async () => {
+  let isCopying = true
+  const scene = await startShop({}, () => (isCopying ? PointResult.create() : undefined))
+  const begun = await scene.begin(version(2))
+  await scene.run(30_000)
+  assert.equal((await scene.get(begun)).Uninterruptible, undefined)
+  assert.equal((await scene.end(await scene.replace(begun))).Cause?.Code, 'superseded')
+  assert.deepEqual(startsOf(scene, 'app:2'), [])
+  isCopying = false
+  assert.equal((await scene.deploy(version(3))).State, 'complete')
 })
 
 test('a deployed volume gets periodic points unless its label is off', async () => {
