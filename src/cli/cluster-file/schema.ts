@@ -30,9 +30,12 @@ const positive = checked(integer, '1 or more', (value) => (value > 0 ? value : u
 const port = checked(integer, 'a port from 1 to 65535', (value) => (value > 0 && value < 65_536 ? value : undefined))
 const cores = checked(number, 'a number of cores', (value) => (value >= 0 ? Math.round(value * 1e9) / 1e9 : undefined))
 
+/** Nobody means fewer bytes than this, so the unit was forgotten. */
+const MIN_BARE_SIZE = 2 ** 20
 const size = checked(scalar, 'a size such as 512m or 4g', (value) => {
   const bytes = sizeBytes(value)
-  return bytes === undefined ? undefined : formatExactSize(bytes)
+  const lacksUnit = Number(value) > 0 && Number(value) < MIN_BARE_SIZE
+  return bytes === undefined || lacksUnit ? undefined : formatExactSize(bytes)
 })
 
 const duration = checked(scalar, 'a duration such as 30s, 12h or 90d', (value) => {

@@ -218,6 +218,14 @@ test('a mistake is reported with its line', () => {
   assert.throws(() => read(''), /must be one mapping of sections/)
 })
 
+test('a size whose unit was forgotten is refused', () => {
+  const readMemory = (size: string) =>
+    read(`stacks: { a: { limits: { memory: ${size} } } }`).stacks?.['a']?.limits?.memory
+  for (const size of ['4', '0.5', '512']) assert.throws(() => readMemory(size), /memory must be a size such as 512m/)
+  assert.deepEqual(['4294967296', '512b'].map(readMemory), ['4g', '512b'])
+  assert.doesNotThrow(() => readMemory('0'))
+})
+
 test('equal values are read as equal, however they are written', () => {
   assert.deepEqual(
     read('stacks: { a: { limits: { memory: 1.5G }, grants: { ports: [90, 80, 80] } } }\nswarm: { cert_expiry: 1d }'),
