@@ -135,7 +135,9 @@ async function waitUntilRunning(service: string, node: string): Promise<void> {
 
 test('GitLab: after it has deleted the versions that services run', async (t) => {
   using registry = await start(GITLAB)
-  const [m1, w1, w2] = [cluster.host('m1'), cluster.host('w1'), cluster.host('w2')]
+  const m1 = cluster.host('m1')
+  const w1 = cluster.host('w1')
+  const w2 = cluster.host('w2')
   const imageOf = (name: string): string => `${registry.host}/team/${name}:latest`
   const mail = createProject('mail', imageOf('mail'), 'node.role == worker')
   const wiki = createProject('wiki', imageOf('wiki'), 'node.labels.wiki == yes')
