@@ -13,7 +13,11 @@ const badFile = (message: string): Error => invalidArgument('cluster-file', mess
 
 /** @throws invalid-argument `cluster-file`; the errors of `parseYaml` and `interpolate` */
 export function readClusterFile(text: string, file: string, environment: Environment): ClusterFile {
-  const [document, ...others] = parseYaml(text, file, { size: createSizeLimit(), isRecorded: false })
+  const [document, ...others] = parseYaml(text, file, {
+    size: createSizeLimit(),
+    isRecorded: false,
+    keepsNumbers: true,
+  })
   if (document === undefined || others.length > 0 || !isRecord(document.value))
     throw badFile(`${file} must be one mapping of sections; "essaim swarm export" writes such a file`)
   const where = (path: Path): string => `${file}:${document.lineOf(path)}`

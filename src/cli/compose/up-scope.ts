@@ -27,7 +27,7 @@ export function checkUpFlags(options: OptionValues): void {
 
 function parseScales(options: OptionValues): readonly (readonly [service: string, replicas: number])[] {
   return ((options['scale'] as string[] | undefined) ?? []).map((text) => {
-    const [, service, replicas] = /^([^=]+)=(\d{1,9})$/.exec(text) ?? []
+    const [, service, replicas] = /^([^=]+)=(\d{1,15})$/.exec(text) ?? []
     if (service === undefined) throw invalidArgument('flag', `--scale must be SERVICE=NUMBER, not "${text}"`)
     return [service, Number(replicas)]
   })

@@ -4,8 +4,6 @@ import { alreadyExists, failedPrecondition, invalidArgument, notFound } from '..
 import { ownerOf } from '../../shared/base/stack-labels.ts'
 import type { ReadView } from '../store/contract.ts'
 
-export { badField } from '../../shared/validation/bad-field.ts'
-
 export function missing(kind: string, reference: string): Error {
   return notFound(`${kind}-not-found`, `${kind} ${reference} not found`, { facts: { reference } })
 }

@@ -125,5 +125,3 @@ export function dataRefusal(view: ReadView, node: Node): Error | undefined {
     { facts: { nodeId: node.id } },
   )
 }
-
-export { checkLabelValues } from '../../shared/validation/labels.ts'

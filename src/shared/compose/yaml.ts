@@ -3,7 +3,7 @@
  * resolved here, because tags and errors need their nodes, and because the library searches the file for each alias.
  */
 import { isAlias, isMap, isNode, isScalar, isSeq, LineCounter, parseAllDocuments, visit } from 'yaml'
-import type { Document, Node, Pair, Scalar, ScalarTag, YAMLMap } from 'yaml'
+import type { Document, Node, Pair, Scalar, ScalarTag, Tags as YamlTags, YAMLMap } from 'yaml'
 import type { Allowance } from '../base/allowance.ts'
 import { invalidArgument } from '../base/errors.ts'
 import { hasInvalidBytes, invalidEncoding, splitLines } from '../base/text.ts'
@@ -27,6 +27,8 @@ export interface YamlOptions {
   readonly size: Allowance
   /** A text that a release has recorded must still be read, even with a corrupt name or value. */
   readonly isRecorded: boolean
+  /** Numbers stay the texts that were written, so that `1.10` does not become `1.1`. */
+  readonly keepsNumbers?: boolean
 }
 
 /** A Compose file needs about ten levels. More would only exhaust the stack. */
@@ -62,7 +64,7 @@ export function parseYaml(saved: string, file: string, options: YamlOptions): re
     // The library compares each key with all others.
     uniqueKeys: false,
     lineCounter: lines,
-    customTags: (tags) => [INTEGER, ...tags],
+    customTags: (tags) => (options.keepsNumbers === true ? tags.filter(isNoNumber) : [INTEGER, ...tags]),
   })
   const [error] = documents.flatMap(({ errors }) => errors)
   if (error !== undefined) throw invalidArgument('compose-file', `${file}:${explainSyntaxError(error, text, lines)}`)
@@ -70,6 +72,7 @@ export function parseYaml(saved: string, file: string, options: YamlOptions): re
   return documents.map((document) => reader.read(document)).filter(({ value }) => value !== null)
 }
 
+const isNoNumber = (tag: YamlTags[number]): boolean => typeof tag === 'string' || !/:(int|float)$/.test(tag.tag)
 const isMergeKey = (key: unknown): boolean => isScalar(key) && typeof key.value === 'symbol'
 const hasTag = (node: unknown, tag: string): boolean => isNode(node) && node.tag === tag
 

@@ -233,6 +233,11 @@ test('equal values are read as equal, however they are written', () => {
   )
 })
 
+test('a text that looks like a number stays as it is written', () => {
+  const file = read('nodes: { 01: { labels: { os: 22.10, zip: 01234 } } }\napi: { port: 2376 }')
+  assert.deepEqual(file, { nodes: { '01': { labels: { os: '22.10', zip: '01234' } } }, api: { port: 2376 } })
+})
+
 test('texts survive an export, and no two credentials share a variable', () => {
   const labels = { a: '$HOME', b: '0123', c: 'off', d: '', e: 'x: #y', f: '1_000', g: '1e3' }
   const text = formatClusterFile({ nodes: { m1: { labels } }, alerts: { 'a.b': { url: 'x' }, 'a-b': { url: 'x' } } })

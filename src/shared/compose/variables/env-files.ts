@@ -36,11 +36,17 @@ interface Deployed {
 export const toFileName = ({ directory }: ComposeFile, path: string): string =>
   toRecordedName(directory.workingDir, path)
 
+/** Each mounted directory and each build asks. */
+const knownEnvPaths = new WeakMap<ComposeFile, readonly string[]>()
+
 /** Returns the absolute paths of all files from which the project may take variables. */
-export function listEnvPaths({ project, directory, defaults }: ComposeFile): readonly string[] {
-  const entries = listContainers(project.services).flatMap((service) => service.env_file ?? [])
-  const paths = entries.map(({ path }) => resolveFilePath(directory, path))
-  return [...new Set([...defaults.keys(), ...paths])]
+export function listEnvPaths(file: ComposeFile): readonly string[] {
+  return getOrCreate(knownEnvPaths, file, () => {
+    const { project, directory, defaults } = file
+    const entries = listContainers(project.services).flatMap((service) => service.env_file ?? [])
+    const paths = entries.map(({ path }) => resolveFilePath(directory, path))
+    return [...new Set([...defaults.keys(), ...paths])]
+  })
 }
 
 function readEnvFile(project: ComposeFile, place: string, entry: EnvFileEntry): EnvFile {

@@ -1,1 +1,0 @@
-export { validateServiceSpec } from '../../../shared/validation/service.ts'
