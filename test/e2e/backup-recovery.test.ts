@@ -147,7 +147,7 @@ test('a restored cluster that has taken over continues the backups, and can drop
   const status = await shell(new1, 'essaim status || true')
   const removals = status.replaceAll(/\s+/g, ' ').match(/essaim node rm [^"]+/g) ?? []
   assert.match(await failure(new1, 'essaim node rm m1'), /only copy of these volumes: unused/)
-  assert.match(status, /backup:\s+unused/)
+  assert.match(status.replaceAll(/\s+/g, ' '), /no backup and no other copy.*: unused/)
   assert.equal(removals.length, 2, status)
   await shell(new1, ...removals)
   const { Node, Backups } = await backupsOf(new1, 'shop_db')

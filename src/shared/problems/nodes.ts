@@ -58,11 +58,25 @@ const SILENT = {
 const MAX_NAMED_VOLUMES = 3
 
 /** `node rm` refuses a node that has the only copy of a volume. The advice then says what `--force` leaves behind. */
-function describeRemoval(reference: string, onlyCopies: readonly string[]): string {
-  if (onlyCopies.length === 0) return `"essaim node rm ${reference}"`
-  const named = onlyCopies.slice(0, MAX_NAMED_VOLUMES).join(', ')
-  const others = onlyCopies.length > MAX_NAMED_VOLUMES ? ` and ${onlyCopies.length - MAX_NAMED_VOLUMES} more` : ''
-  return `"essaim node rm --force ${reference}". No other node has these volumes, so their data is lost unless you first restore it from a backup: ${named}${others}`
+function describeRemoval({ onlyCopies, backups }: StatusFacts, { id }: Node, reference: string): string {
+  const names = onlyCopies?.get(id) ?? []
+  if (names.length === 0) return `"essaim node rm ${reference}"`
+  const saved = new Set(
+    backups?.items.flatMap(({ repository }) =>
+      repository?.volume?.nodeId === id && repository.backups.length > 0 ? [repository.volume.name] : [],
+    ),
+  )
+  const describe = (name: string): string =>
+    saved.has(name)
+      ? 'No other node has these volumes, so their data is lost unless you first restore it from a backup'
+      : 'These volumes have no backup and no other copy, so their data is lost with the node'
+  const losses = [...Map.groupBy(names, describe)].map(([text, each]) => `${text}: ${formatVolumes(each)}`)
+  return [`"essaim node rm --force ${reference}"`, ...losses].join('. ')
+}
+
+function formatVolumes(names: readonly string[]): string {
+  const others = names.length > MAX_NAMED_VOLUMES ? ` and ${names.length - MAX_NAMED_VOLUMES} more` : ''
+  return names.slice(0, MAX_NAMED_VOLUMES).join(', ') + others
 }
 
 function findOutage(facts: StatusFacts, node: Node): readonly ProblemFinding[] {
@@ -78,7 +92,7 @@ function findOutage(facts: StatusFacts, node: Node): readonly ProblemFinding[] {
   if (isDown(node)) {
     const reference = toNodeReference(nodes, node)
     const demotion = manager ? `"essaim node demote ${reference}" and ` : ''
-    const removal = demotion + describeRemoval(reference, facts.onlyCopies?.get(node.id) ?? [])
+    const removal = demotion + describeRemoval(facts, node, reference)
     const silence = node.description?.shutdown ? SHUT_DOWN : SILENT
     const { reason, remedy } = explainExpiry(facts, node) ?? explainStaleAddress(facts, node) ?? silence
     return [
