@@ -6038,6 +6038,9 @@ components:
         Missing:
           description: Something that has a backup was not restored.
           type: string
+        Advice:
+          description: What to do next, in several lines. It comes last.
+          type: string
       description: One step of restoring a cluster. Each has one field.
     Release:
       type: object

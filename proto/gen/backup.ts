@@ -78,7 +78,15 @@ export interface BackupItem {
   /** When the next restore test is to start; 0 if there is none. */
   readonly testDueMs: number;
   /** Set while one of its backups is being restored. */
-  readonly restore: VolumeOperation | undefined;
+  readonly restore:
+    | VolumeOperation
+    | undefined;
+  /** Only for the cluster's state: the `Backup.digest` of a backup that starts now. */
+  readonly digest?:
+    | string
+    | undefined;
+  /** Only for the cluster's state: an extra backup is to start now, because releases or settings have changed. */
+  readonly isChangeDue: boolean;
 }
 
 export interface VolumeSource {
@@ -395,6 +403,8 @@ function createBaseBackupItem(): BackupItem {
     images: [],
     testDueMs: 0,
     restore: undefined,
+    digest: undefined,
+    isChangeDue: false,
   };
 }
 
@@ -426,6 +436,12 @@ export const BackupItem = {
     }
     if (message.restore !== undefined) {
       VolumeOperation.encode(message.restore, writer.uint32(74).fork()).ldelim();
+    }
+    if (message.digest !== undefined) {
+      writer.uint32(82).string(message.digest);
+    }
+    if (message.isChangeDue !== false) {
+      writer.uint32(88).bool(message.isChangeDue);
     }
     return writer;
   },
@@ -500,6 +516,20 @@ export const BackupItem = {
 
           message.restore = VolumeOperation.decode(reader, reader.uint32());
           continue;
+        case 10:
+          if (tag !== 82) {
+            break;
+          }
+
+          message.digest = reader.string();
+          continue;
+        case 11:
+          if (tag !== 88) {
+            break;
+          }
+
+          message.isChangeDue = reader.bool();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -529,6 +559,8 @@ export const BackupItem = {
     message.restore = (object.restore !== undefined && object.restore !== null)
       ? VolumeOperation.fromPartial(object.restore)
       : undefined;
+    message.digest = object.digest ?? undefined;
+    message.isChangeDue = object.isChangeDue ?? false;
     return message;
   },
 };

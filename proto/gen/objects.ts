@@ -2908,7 +2908,10 @@ export interface Backup {
   readonly stray:
     | Backup_Stray
     | undefined;
-  /** A deployer has asked for it. It does not take the place of the backups that the rule keeps. */
+  /**
+   * A deployer has asked for it, or it saves a change of the cluster's state. It does not take the place of the
+   * backups that the rule keeps.
+   */
   readonly extra?:
     | boolean
     | undefined;
@@ -2918,7 +2921,11 @@ export interface Backup {
     | DataOrigin
     | undefined;
   /** Why Redis has not saved its data for this backup; "" if nothing was left unsaved. Absent before feature level 14. */
-  readonly unsaved?: string | undefined;
+  readonly unsaved?:
+    | string
+    | undefined;
+  /** Only for the cluster's state: a hash of its releases and settings, from before the backup. From feature level 14. */
+  readonly digest?: string | undefined;
 }
 
 /** See `StrayData` in src/shared/volumes/volume-notices.ts. */
@@ -21283,6 +21290,7 @@ function createBaseBackup(): Backup {
     badLink: undefined,
     origin: undefined,
     unsaved: undefined,
+    digest: undefined,
   };
 }
 
@@ -21320,6 +21328,9 @@ export const Backup = {
     }
     if (message.unsaved !== undefined) {
       writer.uint32(90).string(message.unsaved);
+    }
+    if (message.digest !== undefined) {
+      writer.uint32(98).string(message.digest);
     }
     return writer;
   },
@@ -21408,6 +21419,13 @@ export const Backup = {
 
           message.unsaved = reader.string();
           continue;
+        case 12:
+          if (tag !== 98) {
+            break;
+          }
+
+          message.digest = reader.string();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -21437,6 +21455,7 @@ export const Backup = {
       ? DataOrigin.fromPartial(object.origin)
       : undefined;
     message.unsaved = object.unsaved ?? undefined;
+    message.digest = object.digest ?? undefined;
     return message;
   },
 };

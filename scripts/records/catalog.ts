@@ -56,6 +56,7 @@ export const RECORDS: Readonly<Record<string, string>> = {
 
   // JSON in Raft's log, snapshots and objects, and thus in backups.
   backup: 'manager/backup/state/format.ts BackupMeta',
+  'history-record': 'monitoring/history/contract.ts HistoryRecord',
   migration: 'cli/migrate/cluster/journal.ts JournalEntries',
   'raft-change': 'manager/raft/core/configuration.ts ConfigurationChange',
   'raft-snapshot': 'manager/raft/core/types.ts SnapshotMeta',

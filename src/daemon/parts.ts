@@ -8,6 +8,7 @@ import { join } from 'node:path'
 import { createBuilder } from '../engine/build/index.ts'
 import { createStartProbe } from '../engine/start-probe.ts'
 import { EventLog } from '../monitoring/history/event-log.ts'
+import type { ManagerHistoryStore } from '../monitoring/history/index.ts'
 import { DeviceCatalog } from '../runtime/cdi/index.ts'
 import { WriteProbe } from '../shared/base/write-probe.ts'
 import { httpRoutes, pressureRelief, taskLinks, taskLogs, usageReports } from '../worker/index.ts'
@@ -192,7 +193,7 @@ function createFeatures(features: Features, parts: MemberParts) {
   const historyStore = cluster.createHistoryStore(features.guardTimers('history store'), parts)
   features.add('history', (basics) => createHistoryPart(basics, { ...parts, historyStore }))
   const logs = features.add('log archive', (basics) => createLogPart(basics, parts))
-  const { points, releaseImages } = addDataFeatures(features, parts)
+  const { points, releaseImages } = addDataFeatures(features, parts, historyStore)
   features.add('routes for managers', (basics) => cluster.createNodeRoutes(basics, parts))
   features.add('check of open ports', () => createPortResponder(parts))
   features.add('check of dependents', ({ clock }) => createDependentsPart({ ...parts, clock }))
@@ -229,11 +230,12 @@ function createFeatures(features: Features, parts: MemberParts) {
   return { features: features.list(), metrics, historyStore, logs, releaseImages, points }
 }
 
-function addDataFeatures(features: Features, parts: MemberParts) {
+function addDataFeatures(features: Features, parts: MemberParts, historyStore: ManagerHistoryStore) {
   const { replicator, volumes } = parts
   features.add('backups', (basics) =>
     createBackupPart(basics, {
       ...parts,
+      historyStore,
       snapshot: (names) => replicator.snapshot(names),
       makeRoom: (directory, bytes, purpose) => points.space.makeRoomIn(directory, bytes, purpose),
     }),

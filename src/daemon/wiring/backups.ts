@@ -5,6 +5,7 @@ import { backupRoutes } from '../../api/routes/backups/backups.ts'
 import { stackExportRoutes } from '../../api/routes/stacks/stack-export.ts'
 import type { BackupCall, BackupComponents, Backups, BackupStream } from '../../data/backup/index.ts'
 import { Workspace } from '../../data/backup/workspace.ts'
+import { HistoryArchive, type ManagerHistoryStore } from '../../monitoring/history/index.ts'
 import type { Timer } from '../../shared/base/clock.ts'
 import { Lazy } from '../../shared/base/lazy.ts'
 import { ignoreFailedRequest, unavailable } from '../../shared/base/errors.ts'
@@ -18,6 +19,7 @@ interface BackupNeeds extends Pick<
   'control' | 'peers' | 'engine' | 'images' | 'snapshots' | 'snapshot' | 'makeRoom'
 > {
   readonly swarm: SwarmNode
+  readonly historyStore: ManagerHistoryStore
   readonly collection: BackupComponents['cleanup']
   readonly volumes: BackupComponents['volumes'] & { readonly cluster: BackupComponents['disk'] }
 }
@@ -51,7 +53,7 @@ export function createBackupPart(basics: Basics, needs: BackupNeeds): NodePart {
   const snapshotState = (key: string, signal: AbortSignal) => swarm.manager.snapshot(key, signal)
   const readRepositories: BackupComponents['readRepositories'] = async (key, file) =>
     (await import('../../manager/backup/state/index.ts')).readRepositories(key, file)
-  const ofState = { snapshotState, readRepositories }
+  const ofState = { snapshotState, readRepositories, history: new HistoryArchive(needs.historyStore) }
   const own = { clock, logger, workspace, nodeId, ...ofState, disk: volumes.cluster, wake: () => loop.kick() }
   const backups = new Lazy<Backups>(() =>
     import('../../data/backup/index.ts').then(({ createBackups }) =>

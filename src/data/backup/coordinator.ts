@@ -7,7 +7,6 @@
 import type { BackupItem, BackupOverview, BackupResult } from '../../../proto/gen/backup.ts'
 import { deadlineExceeded, failedPrecondition, hasCode } from '../../shared/base/errors.ts'
 import { untilAborted } from '../../shared/base/lifecycle.ts'
-import type { Logger } from '../../shared/base/logger.ts'
 import type { Gateway } from './gateway.ts'
 import * as jobs from './jobs.ts'
 import { findItem, repositoryOf, toReason, type BackupJob, type BackupJobComponents } from './jobs.ts'
@@ -15,11 +14,8 @@ import { Permits } from './permits.ts'
 import type { BackupCommand, BackupJobState, JobErrors } from '../../shared/peer/calls/backup.ts'
 import { IMAGES, STATE, TargetSession } from './session.ts'
 import { Turns, type JobPlan, type Turn } from './turns.ts'
-import type { Workspace } from './workspace.ts'
 
 export interface CoordinatorComponents extends BackupJobComponents {
-  readonly logger: Logger
-  readonly workspace: Workspace
   /** Requests another call of `Coordinator.advance`. */
   wake(): void
 }
@@ -42,6 +38,8 @@ interface ActiveJob {
 const JOB_TIMEOUT_MS = 24 * 3_600_000
 /** The cluster's state is saved after the volume backups have finished, and at this interval while they are running. */
 const STATE_PERIOD_MS = 10 * 60_000
+/** Shells, logins and refusals change no state. The audit log is checked for such entries at this interval. */
+const AUDIT_PERIOD_MS = 10 * 60_000
 
 const idOf = (item: BackupItem): string => repositoryOf(item).id
 /** The outcome under which a failure is stored, by kind of job. */
@@ -87,10 +85,12 @@ export class Coordinator {
   readonly #scheduled = new Map<string, Promise<unknown>>()
   readonly #offeredAtMs = new Map<string, number>()
   #term = new AbortController()
+  #nextAuditCheckMs: number
 
   constructor(components: CoordinatorComponents) {
     this.#components = components
     this.#turns = new Turns(components.clock)
+    this.#nextAuditCheckMs = components.clock.monotonicMs() + AUDIT_PERIOD_MS
   }
 
   /** Starts the jobs that are due. Returns the time until the next backup, in milliseconds. */
@@ -106,11 +106,27 @@ export class Coordinator {
       this.#schedule(`${plan.kind} ${plan.repositories[0] ?? ''}`, (signal) => this.#run(plan, true, signal))
     const aside = [...this.#active.keys()].flatMap(({ plan, turn }) => (turn?.isAside ? plan.repositories : []))
     const isSaving = saves.some(({ repositories }) => !repositories.some((id) => aside.includes(id)))
-    const state = findItem(overview, STATE)
-    const isOld = overview.nowMs - (repositoryOf(state).backups.at(-1)?.timeMs ?? 0) > STATE_PERIOD_MS
-    const needsBackup = overview.items.some((item) => !item.source && isDue('save', item, overview))
-    if (needsBackup && (!isSaving || isOld)) this.#schedule(STATE, (signal) => this.#saveCluster(signal))
+    this.#scheduleState(overview, isSaving)
     return Math.min(...overview.items.map(({ dueMs }) => dueMs - overview.nowMs).filter((ms) => ms > 0))
+  }
+
+  /** @param isSaving true while backups of volumes are due, which the state should list */
+  #scheduleState(overview: BackupOverview, isSaving: boolean): void {
+    const { clock, history } = this.#components
+    const state = findItem(overview, STATE)
+    const { backups, failure } = repositoryOf(state)
+    const regularMs = backups.findLast(({ extra }) => extra !== true)?.timeMs ?? 0
+    const needsBackup = (item: BackupItem | undefined): boolean =>
+      item !== undefined && isDue('save', item, overview) && (!isSaving || overview.nowMs - regularMs > STATE_PERIOD_MS)
+    if (needsBackup(state)) this.#schedule(STATE, (signal) => this.#saveCluster(signal))
+    else if (state?.isChangeDue === true || needsBackup(findItem(overview, IMAGES)))
+      this.#schedule(STATE, (signal) => this.#saveCluster(signal, { extra: true }))
+    else if (failure === undefined && clock.monotonicMs() >= this.#nextAuditCheckMs) {
+      this.#nextAuditCheckMs = clock.monotonicMs() + AUDIT_PERIOD_MS
+      this.#schedule(STATE, async (signal) => {
+        if (await history.hasAuditSince(backups.at(-1)?.timeMs ?? 0)) await this.#saveCluster(signal, { extra: true })
+      })
+    }
   }
 
   /** Aborts all scheduled jobs. Call this when this manager is no longer the coordinator. */
@@ -176,9 +192,11 @@ export class Coordinator {
   }
 
   /** Saves the images and then the cluster's state. In this order, the saved state lists the image backups. */
-  async #saveCluster(signal: AbortSignal): Promise<JobErrors> {
+  async #saveCluster(signal: AbortSignal, { extra = false } = {}): Promise<JobErrors> {
+    // Read the digest first. A release that ends during these jobs then gets another backup, which has its images.
+    const digest = findItem(await this.#components.control.getBackups({}, signal), STATE)?.digest
     const images = await this.#run({ kind: 'save', repositories: [IMAGES] }, false, signal)
-    return { ...images, ...(await this.#run({ kind: 'save', repositories: [STATE] }, false, signal)) }
+    return { ...images, ...(await this.#run({ kind: 'save', repositories: [STATE], extra, digest }, false, signal)) }
   }
 
   /**
@@ -215,7 +233,7 @@ export class Coordinator {
     if (job.isScheduled && !items.some((item) => isDue(plan.kind, item, overview))) return {}
     const targetUrl = overview.settings?.target?.url ?? ''
     const record = async (results: readonly BackupResult[]): Promise<void> => {
-      await control.recordBackups({ targetUrl, results: plan.extra ? results.map(toExtra) : results }, interrupted)
+      await control.recordBackups({ targetUrl, results: results.map((result) => withPlan(result, plan)) }, interrupted)
     }
     try {
       const signal = AbortSignal.any([interrupted, cancel.signal])
@@ -266,7 +284,8 @@ export class Coordinator {
   }
 }
 
-const toExtra = ({ repository, outcome }: BackupResult): BackupResult => ({
-  repository,
-  outcome: outcome?.$case === 'saved' ? { ...outcome, value: { ...outcome.value, extra: true } } : outcome,
-})
+function withPlan(result: BackupResult, { extra, digest }: JobPlan): BackupResult {
+  const { outcome } = result
+  if (outcome?.$case !== 'saved') return result
+  return { ...result, outcome: { ...outcome, value: { ...outcome.value, ...(extra && { extra }), digest } } }
+}

@@ -2,6 +2,8 @@
  * Implements the coordinator's jobs. Each job starts from the current backup overview, and stores its results at the
  * end.
  */
+import { writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
 import {
   ImageNeed,
   RestoreTestPlan,
@@ -31,10 +33,14 @@ import type { Gateway } from './gateway.ts'
 import { deriveSnapshotKey } from './keys.ts'
 import type { Granted, Permits } from './permits.ts'
 import type { JobErrors, SaveRequest } from '../../shared/peer/calls/backup.ts'
+import { STREAM_FILE } from './restic.ts'
+import { writeHistory, type HistoryComponents } from './saved-history.ts'
 import { IMAGES, STATE, type TargetSession } from './session.ts'
+import type { Workspace } from './workspace.ts'
 import { copyFromWorkers } from './worker-images.ts'
 
-export interface BackupJobComponents {
+export interface BackupJobComponents extends HistoryComponents {
+  readonly workspace: Workspace
   readonly clock: Clock
   readonly control: ControlClient
   readonly peers: Peers
@@ -217,7 +223,7 @@ export async function testGroup(job: BackupJob, items: readonly BackupItem[]): P
 }
 
 /**
- * Backs up the cluster's state.
+ * Backs up the cluster's state, with the audit log and the history.
  *
  * @throws unavailable `backup-target`; data-loss `backup-damaged`; internal `program-failed`
  */
@@ -226,12 +232,15 @@ export async function saveState(job: BackupJob): Promise<void> {
   await prepare(job, repositoryOf(findItem(job.overview, STATE)))
   // Read the time first, so that the snapshot lists every backup that was recorded before its timestamp.
   const { nowMs: timeMs, settings } = await control.getBackups({}, signal)
-  async function* file(): AsyncGenerator<Buffer> {
-    for await (const { data } of job.snapshotState(deriveSnapshotKey(settings?.recoveryKey ?? ''), signal))
-      yield Buffer.from(data)
+  async function* state(): AsyncGenerator<Uint8Array> {
+    for await (const { data } of job.snapshotState(deriveSnapshotKey(settings?.recoveryKey ?? ''), signal)) yield data
   }
+  await using directory = await job.workspace.createDirectory()
+  const source = join(directory.path, 'state')
+  await writeFile(source, state(), { mode: 0o600, signal })
+  const files = [{ source, target: STREAM_FILE }, ...(await writeHistory(job, directory.path, signal))]
   await session.withRestic(STATE, 'append', async (restic, gateway) => {
-    const sizeBytes = await restic.saveStream(file(), STATE)
+    const sizeBytes = await restic.saveFiles(files, STATE)
     await job.record([saved(STATE, { timeMs, sizeBytes, snapshotId: await commit(gateway) })])
   })
 }

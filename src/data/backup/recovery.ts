@@ -2,14 +2,13 @@
  * Implements `essaim backup restore --cluster`, which recovers a cluster from its backup target. Every step is
  * idempotent, so the command can be run again.
  */
-import { ImageNeed, StartRestoreRequest, UpdateBackupsRequest } from '../../../proto/gen/backup.ts'
+import { ImageNeed, StartRestoreRequest, UpdateBackupsRequest, type RecoveryPlan } from '../../../proto/gen/backup.ts'
 import { NodeState, type BackupRepository } from '../../../proto/gen/objects.ts'
 import type { ClusterRestoreRequest, RecoveryMessage } from '../../shared/api-types/backups.ts'
 import { sleep } from '../../shared/base/clock.ts'
 import { isInFuture } from '../../shared/base/dates.ts'
 import {
   failedPrecondition,
-  hasCode,
   invalidArgument,
   messageOf,
   notFound,
@@ -17,15 +16,19 @@ import {
 } from '../../shared/base/errors.ts'
 import { AUTOMATION_PAUSED_TEXT } from '../../shared/volumes/restore-notices.ts'
 import type { RestoreParameters } from './contract.ts'
+import { findItem } from './jobs.ts'
 import { deriveSnapshotKey, parseRecoveryKey } from './keys.ts'
+import type { Snapshot } from './restic.ts'
 import { restoreVolumes, type RestoreComponents } from './restores.ts'
+import { restoreHistory, type HistoryComponents } from './saved-history.ts'
 import { restoreImages, type SavedImageComponents } from './saved-images.ts'
-import { chooseState, withStateFile, type SavedState } from './saved-states.ts'
+import { chooseState, isCorruption, withStateFile, type SavedState } from './saved-states.ts'
 import { STATE, TargetSession } from './session.ts'
 import { hasWrongKey, listStates, locate, toTarget } from './settings.ts'
+import { describeSpreading, type RestoredGroup } from './spreading.ts'
 import { checkReachable, parseTargetAddress } from './target/index.ts'
 
-export interface RecoveryComponents extends RestoreComponents, SavedImageComponents {
+export interface RecoveryComponents extends RestoreComponents, SavedImageComponents, HistoryComponents {
   readonly swarm: { restore(request: RestoreParameters): Promise<string> }
   /** Reads the repositories and their backup lists from an `essaim swarm snapshot` file. */
   readRepositories(key: string, file: AsyncIterable<Uint8Array>): Promise<readonly BackupRepository[]>
@@ -35,8 +38,8 @@ const READY_POLL_MS = 100
 const READY_TIMEOUT_MS = 120_000
 
 /**
- * Restores the cluster's state, images and volumes. Yields a message for each item that was restored or is missing. A
- * failure to restore the state is thrown.
+ * Restores the cluster's state, images, volumes and history. Yields a message for each item that was restored or is
+ * missing. A failure to restore the state is thrown.
  *
  * @throws invalid-argument `bad-restore`, `invalid-recovery-key`, `bad-backup-target`; not-found `no-backup`;
  *   permission-denied `backup-key-wrong`; failed-precondition `already-in-swarm`; unavailable `backup-target`
@@ -60,24 +63,63 @@ export async function* recoverCluster(
         '--at has no effect, because the state and the volumes are restored already; for another time, restore ' +
         'volumes by their names, or start again on a fresh machine',
     }
-  for (const { repositories } of request.NoVolumes === true ? [] : plan.groups) {
-    try {
-      const restore = { ...StartRestoreRequest.create(), repositories, atMs }
-      for (const { Name, Node, Time } of await restoreVolumes(components, restore, signal))
-        yield { Restored: `volume ${Name} on ${Node}, as of ${Time}` }
-    } catch (error) {
-      signal.throwIfAborted()
-      yield { Missing: messageOf(error) }
-    }
-  }
+  const { restored, risks } = yield* restoreGroups(components, request.NoVolumes === true ? [] : plan.groups, atMs, signal)
   yield* restoreImages(components, ImageNeed.STANDBY, signal)
+  yield* recoverHistory(components, signal)
   for (const name of plan.withoutBackup)
     yield {
       Warning: `volume ${name} has no backup, so its tasks wait; "essaim volume rm --force ${name}" lets them start empty`,
     }
   for (const text of plan.unmetConstraints) yield { Warning: text }
-  for (const text of (await control.getRecoveryPlan({}, signal)).olderSchemas) yield { Warning: text }
+  // These also cover the volumes that an interrupted run has restored.
+  const { olderSchemas } = await control.getRecoveryPlan({}, signal)
+  for (const text of olderSchemas) if (!risks.some((risk) => risk.includes(text))) yield { Warning: text }
+  for (const text of risks) yield { Warning: text }
   if ((await control.getBackups({}, signal)).automationPaused) yield { Warning: AUTOMATION_PAUSED_TEXT }
+  const advice = describeSpreading(restored)
+  if (advice !== '') yield { Advice: advice }
+}
+
+/** Restores the volumes of lost nodes. Returns where they were put, and why their data may not fit the services. */
+async function* restoreGroups(
+  components: RecoveryComponents,
+  groups: RecoveryPlan['groups'],
+  atMs: number,
+  signal: AbortSignal,
+): AsyncGenerator<RecoveryMessage, { readonly restored: readonly RestoredGroup[]; readonly risks: readonly string[] }> {
+  const before = await components.control.getBackups({}, signal)
+  const isAmbiguous = (name: string): boolean =>
+    before.items.filter(({ repository }) => repository?.volume?.name === name).length > 1
+  const restored: RestoredGroup[] = []
+  const risks: string[] = []
+  for (const { repositories } of groups) {
+    try {
+      const volumes = await restoreVolumes(components, { ...StartRestoreRequest.create(), repositories, atMs }, signal)
+      for (const { Name, Node, Time } of volumes) yield { Restored: `volume ${Name} on ${Node}, as of ${Time}` }
+      risks.push(...volumes.flatMap(({ Warning }) => Warning ?? []))
+      const { Name = '', Node: hostname = '' } = volumes[0] ?? {}
+      const formerHostname = findItem(before, repositories[0] ?? '')?.repository?.volume?.hostname ?? ''
+      restored.push({ reference: isAmbiguous(Name) ? `${Name}@${hostname}` : Name, hostname, formerHostname })
+    } catch (error) {
+      signal.throwIfAborted()
+      yield { Missing: messageOf(error) }
+    }
+  }
+  return { restored, risks }
+}
+
+async function* recoverHistory(components: RecoveryComponents, signal: AbortSignal): AsyncGenerator<RecoveryMessage> {
+  const { control, workspace } = components
+  const { target, recoveryKey = '' } = (await control.getBackups({}, signal)).settings ?? {}
+  if (target === undefined) return
+  try {
+    await using session = await TargetSession.open({ target, recoveryKey, workspace, signal })
+    const state = await restoreHistory(components, session, await listDatedStates(components, session, recoveryKey))
+    if (state) yield { Restored: `the audit log and the history, as of ${new Date(state.timeMs).toISOString()}` }
+  } catch (error) {
+    signal.throwIfAborted()
+    yield { Missing: `cannot restore the audit log and the history: ${messageOf(error)}` }
+  }
 }
 
 /**
@@ -127,7 +169,7 @@ async function listDatedStates(
   components: RecoveryComponents,
   session: TargetSession,
   recoveryKey: string,
-): Promise<readonly SavedState[]> {
+): Promise<readonly Snapshot[]> {
   const states = await listStates(session)
   const past = states.filter(({ timeMs }) => !isInFuture(timeMs, components.clock.wallMs()))
   if (past.length === states.length) return states
@@ -135,9 +177,9 @@ async function listDatedStates(
   const { backups = [], expired = [] } = lists.find(({ id }) => id === STATE) ?? {}
   const corrected = states
     .filter((state) => !past.includes(state) && !expired.includes(state.id))
-    .map(({ id, timeMs }) => {
-      const listed = backups.find(({ snapshotId }) => snapshotId === id)
-      return { id, timeMs: listed ? Math.min(listed.timeMs, (past.at(-1)?.timeMs ?? 0) - 1) : timeMs }
+    .map((state) => {
+      const listed = backups.find(({ snapshotId }) => snapshotId === state.id)
+      return listed ? { ...state, timeMs: Math.min(listed.timeMs, (past.at(-1)?.timeMs ?? 0) - 1) } : state
     })
   return [...past, ...corrected].sort((a, b) => a.timeMs - b.timeMs)
 }
@@ -158,7 +200,7 @@ async function readNewestLists(
         readRepositories(deriveSnapshotKey(recoveryKey), file),
       )
     } catch (error) {
-      if (!['program-failed', 'backup-damaged'].some((code) => hasCode(error, code))) throw error
+      if (!isCorruption(error)) throw error
     }
   }
   return []

@@ -10,7 +10,7 @@ import { pipeline } from 'node:stream/promises'
 import * as z from 'zod/mini'
 import { dataLoss, hasCode, messageOf, unavailable } from '../../shared/base/errors.ts'
 import { whenSettled } from '../../shared/base/lifecycle.ts'
-import { asUser, READ_FILES, runConfined, WRITE_FILES, type ConfinedRequest } from '../../runtime/confined/index.ts'
+import { asUser, READ_FILES, runConfined, WRITE_FILES, type ConfinedRequest, type SandboxMount } from '../../runtime/confined/index.ts'
 import { explainRestoreMemory } from './restore-memory.ts'
 import type { Workspace } from './workspace.ts'
 
@@ -18,6 +18,13 @@ export interface RepositoryAccess {
   readonly password: string
   /** Opens a connection to the repository's gateway. */
   connect(): Promise<Duplex>
+}
+
+export interface Snapshot {
+  readonly id: string
+  readonly timeMs: number
+  /** The files and directories that it contains. */
+  readonly paths: readonly string[]
 }
 
 interface Run extends Partial<Pick<ConfinedRequest, 'mounts' | 'privileges'>> {
@@ -37,10 +44,10 @@ interface Run extends Partial<Pick<ConfinedRequest, 'mounts' | 'privileges'>> {
 const BRIDGE = "bash -c 'cat <&3 & cat >&3; kill $!'"
 const OUTPUT_LENGTH = 1 << 20
 /** The name of the only file in a snapshot of a stream. */
-const STREAM_FILE = '/data'
+export const STREAM_FILE = '/data'
 
 const SUMMARY = z.object({ total_bytes_processed: z.number() })
-const SNAPSHOTS = z.array(z.object({ id: z.string(), time: z.string() }))
+const SNAPSHOTS = z.array(z.object({ id: z.string(), time: z.string(), paths: z.array(z.string()) }))
 
 /**
  * Runs restic commands on one repository.
@@ -80,6 +87,16 @@ export class Restic {
     return this.#save(tag, { args: ['--stdin', '--stdin-filename', STREAM_FILE], input })
   }
 
+  /**
+   * Backs up files, and returns their size in bytes.
+   *
+   * @param files each with its path in the snapshot as `target`
+   */
+  saveFiles(files: readonly SandboxMount[], tag: string): Promise<number> {
+    const args = ['--force', ...files.map(({ target }) => target)]
+    return this.#save(tag, { args, mounts: files, privileges: READ_FILES })
+  }
+
   async #save(tag: string, run: Run): Promise<number> {
     const args = ['backup', '--json', '--quiet', '--host', 'essaim', `--tag=${tag}`, ...run.args]
     const summary = (await this.#run({ ...run, args })).trim().split('\n').at(-1) ?? ''
@@ -105,15 +122,15 @@ export class Restic {
     return Number(await this.#run({ args: ['list', '--no-lock', 'blobs'] }, filter))
   }
 
-  /** Passes a saved stream to `read`. The data is known to be complete only when this method resolves. */
-  async restoreStream(snapshotId: string, read: (stream: Readable) => Promise<unknown>): Promise<void> {
-    await this.#run({ args: ['dump', '--no-lock', snapshotId, STREAM_FILE], read })
+  /** Passes a saved stream or file to `read`. The data is known to be complete only when this method resolves. */
+  async restoreStream(snapshotId: string, read: (stream: Readable) => Promise<unknown>, path = STREAM_FILE): Promise<void> {
+    await this.#run({ args: ['dump', '--no-lock', snapshotId, path], read })
   }
 
   /** Lists the snapshots, oldest first. Their times can be trusted only if no worker can write to the repository. */
-  async snapshots(): Promise<readonly { readonly id: string; readonly timeMs: number }[]> {
+  async snapshots(): Promise<readonly Snapshot[]> {
     const listed = SNAPSHOTS.parse(JSON.parse(await this.#run({ args: ['snapshots', '--no-lock', '--json'] })))
-    return listed.map(({ id, time }) => ({ id, timeMs: Date.parse(time) })).sort((a, b) => a.timeMs - b.timeMs)
+    return listed.map(({ id, time, paths }) => ({ id, timeMs: Date.parse(time), paths })).sort((a, b) => a.timeMs - b.timeMs)
   }
 
   /** Reads all data, and checks it against its hashes. */

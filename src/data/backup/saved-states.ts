@@ -3,7 +3,7 @@ import { createReadStream, createWriteStream } from 'node:fs'
 import { join } from 'node:path'
 import { pipeline } from 'node:stream/promises'
 import type { BackupRepository } from '../../../proto/gen/objects.ts'
-import { notFound } from '../../shared/base/errors.ts'
+import { hasCode, notFound } from '../../shared/base/errors.ts'
 import { STATE, type TargetSession } from './session.ts'
 import type { Workspace } from './workspace.ts'
 
@@ -18,6 +18,10 @@ export interface SavedState {
  * further.
  */
 const STATE_DELAY_MS = 15 * 60_000
+
+/** Returns true for the errors of reading a corrupt snapshot. Other snapshots may be intact. */
+export const isCorruption = (error: unknown): boolean =>
+  hasCode(error, 'program-failed') || hasCode(error, 'backup-damaged')
 
 /**
  * Downloads a state, and passes its encrypted file to `read`.
@@ -43,22 +47,26 @@ export async function withStateFile<T>(
  * Chooses the saved state for the time `atMs`, which is normally the newest state up to that time.
  *
  * A state is saved shortly after the volumes. If `atMs` lies between a volume backup and the state that belongs to it,
- * this later state is chosen.
+ * this later state is chosen. A later state that was saved for a change is not, because it has that change.
  *
- * @param states the saved states, oldest first
+ * @param saved the saved states, oldest first
  * @param repositories the backup lists from the newest state
  * @throws not-found `no-backup`
  */
 export function chooseState(
-  states: readonly SavedState[],
+  saved: readonly SavedState[],
   repositories: readonly BackupRepository[],
   atMs: number,
 ): SavedState {
+  const { backups: listed = [], expired = [] } = repositories.find(({ id }) => id === STATE) ?? {}
+  // An expired state stays at the target for up to a day, but its images may be gone.
+  const states = saved.filter(({ id }) => !expired.includes(id))
   const before = states.findLast(({ timeMs }) => timeMs <= atMs)
   const after = states.find(({ timeMs }) => timeMs > atMs)
+  const isForChange = listed.some(({ snapshotId, extra }) => snapshotId === after?.id && extra)
   const times = repositories.flatMap(({ volume, backups }) => (volume ? backups.map(({ timeMs }) => timeMs) : []))
   const isFollowed = ({ timeMs: stateMs }: SavedState): boolean =>
-    times.some((ms) => ms <= atMs && (!before || (ms > before.timeMs && stateMs - ms <= STATE_DELAY_MS)))
+    times.some((ms) => ms <= atMs && (!before || (!isForChange && ms > before.timeMs && stateMs - ms <= STATE_DELAY_MS)))
   // If a volume got its first backup after the earlier state, that state may not contain the volume at all.
   const hasFirstBackup = ({ timeMs: stateMs }: SavedState): boolean =>
     repositories.some(({ volume, backups: [first] }) => {

@@ -12,6 +12,8 @@ export interface JobPlan {
   readonly hasDump?: boolean
   /** See `Backup.extra`. */
   readonly extra?: boolean | undefined
+  /** See `Backup.digest`. */
+  readonly digest?: string | undefined
 }
 
 export interface Turn extends Disposable {
@@ -64,7 +66,8 @@ export class Turns {
     if (kind !== 'test') {
       for (const id of repositories) own.use(await lock(id))
       if (nodeId !== undefined) shared.use(await lock(`@${nodeId}`))
-      shared.use(await hold(this.#limit, signal))
+      // A backup of the cluster's state or its images must not wait for hours behind those of large volumes.
+      if (kind !== 'save' || nodeId !== undefined) shared.use(await hold(this.#limit, signal))
     }
     const held = own.move()
     const turn = { isAside: false, [Symbol.dispose]: () => held.dispose() }

@@ -15,6 +15,7 @@ import { findBackupProblems, formatProblem, type BackupFacts } from '../../share
 import { isUnhealthy } from '../../shared/service-spec/process.ts'
 import type { Times } from '../automation/index.ts'
 import { isSameTask } from '../task-rules/same-spec.ts'
+import { computeDigest, isChangeDue } from './changes.ts'
 import { listNeededImages } from './images.ts'
 import { isHalted } from '../../shared/service-spec/stops.ts'
 import { countRestores } from './state/index.ts'
@@ -153,18 +154,26 @@ function clusterItems(facts: Facts, volumes: readonly BackupItem[]): readonly Ba
     Math.min(settings.enabledAtMs, nowMs),
   )
   // The state has the list of backups. A restore of the cluster knows only those that it lists.
-  const savedMs = state.repository?.backups.at(-1)?.timeMs ?? 0
+  // An extra backup does not count, because it expires long before the backups of the volumes.
+  const { backups = [], failure } = state.repository ?? {}
+  const savedMs = backups.findLast(({ extra }) => extra !== true)?.timeMs ?? 0
   const isBehind = volumes.some(
     ({ repository }) => toWaitStart(repository?.backups.at(-1)?.recordedAtMs ?? 0, nowMs) > savedMs,
   )
-  const isDue = isBehind && state.repository?.failure === undefined
+  const isDue = isBehind && failure === undefined
+  const digest = facts.isActive ? computeDigest(view) : undefined
   // Images are saved with the state. They have a time of their own only after a failure.
   const repository = storedRepository(view, IMAGE_REPOSITORY)
   const images = repository.failure
     ? plannedItem(facts, repository, [times], nowMs)
     : idleItem(repository, facts.isActive ? 'ok' : 'off')
   return [
-    { ...state, dueMs: isDue ? Math.min(state.dueMs, nowMs) : state.dueMs },
+    {
+      ...state,
+      dueMs: isDue ? Math.min(state.dueMs, nowMs) : state.dueMs,
+      digest,
+      isChangeDue: failure === undefined && isChangeDue(view, digest, backups.at(-1), nowMs),
+    },
     { ...images, images: listNeededImages(view) },
   ]
 }

@@ -17,7 +17,7 @@ import {
 } from './coverage.ts'
 import { listNeededImages } from './images.ts'
 import { settingsOf, storedRepository } from './overview.ts'
-import { selectKept, withHourly, type RetentionRule } from './retention.ts'
+import { selectKept, STATE_EXTRAS, withHourly, type RetentionRule } from './retention.ts'
 
 type Outcome = NonNullable<BackupResult['outcome']>
 
@@ -38,7 +38,7 @@ export function applyResult(view: WriteView, { repository: id, outcome }: Backup
   const before = volume ? { ...stored, volume: toDescription(volume) } : stored
   const after = withOutcome(before, toStorable(view, outcome), nowMs)
   const isNew = outcome.$case === 'saved' && id !== IMAGE_REPOSITORY
-  writeRepository(view, isNew ? keepOnly(after, selectKeptAt(date, after.backups, findRule(view, volume))) : after)
+  writeRepository(view, isNew ? keepOnly(after, selectKeptAt(date, after, findRule(view, volume))) : after)
   if (isNew && id === STATE_REPOSITORY) writeRepository(view, withNeededImages(view, nowMs))
 }
 
@@ -66,9 +66,10 @@ function withCorrectDates(repository: BackupRepository, date: DateRange, nextMs:
 /**
  * After the clock has jumped forward, new backups count separately. Their new day or month must not expire an old one.
  */
-function selectKeptAt({ earliestMs }: DateRange, backups: readonly Backup[], rule: RetentionRule): readonly Backup[] {
+function selectKeptAt({ earliestMs }: DateRange, { id, backups }: BackupRepository, rule: RetentionRule): readonly Backup[] {
+  const extraRule = id === STATE_REPOSITORY ? STATE_EXTRAS : undefined
   const series = Map.groupBy(backups, ({ timeMs }) => isInFuture(timeMs, earliestMs, CLOCK_SKEW_MS))
-  const kept = new Set([...series.values()].flatMap((each) => selectKept(each, rule)))
+  const kept = new Set([...series.values()].flatMap((each) => selectKept(each, rule, extraRule)))
   return backups.filter((backup) => kept.has(backup))
 }
 

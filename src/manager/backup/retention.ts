@@ -19,11 +19,13 @@ export type RetentionRule = readonly { readonly period: keyof typeof PERIODS; re
 
 /** Limits the size of a repository's object in the store. */
 const MOST_BACKUPS = 500
-/**
- * Limit of extra backups. Backups by deployers are kept outside the rule, or a stolen key could push out all others.
- * They expire once they are older than every backup that the rule keeps.
- */
-const MOST_EXTRAS = 3
+/** Backups by deployers are kept outside the rule, or a stolen key could push out all others. */
+const VOLUME_EXTRAS: RetentionRule = [{ period: 'last', count: 3 }]
+/** The backups for changes of the cluster's state. They cover the time since its last daily backup. */
+export const STATE_EXTRAS: RetentionRule = [
+  { period: 'last', count: 10 },
+  { period: 'hourly', count: 24 },
+]
 
 export const RETENTION = `counts such as "last=3,daily=7", for ${Object.keys(PERIODS).join(', ')}; ${MOST_BACKUPS} in total at most`
 
@@ -47,21 +49,27 @@ export function withHourly(rule: RetentionRule): RetentionRule {
 /**
  * Returns the backups to keep, in the given order: the oldest first. The newest is always kept. The current time plays
  * no part, so neither a wrong clock nor months without a backup delete anything.
+ *
+ * @param extraRule the rule for extra backups. They also expire once they are older than all that `rule` keeps.
  */
 export function selectKept<T extends Pick<Backup, 'timeMs' | 'extra'>>(
   backups: readonly T[],
   rule: RetentionRule,
+  extraRule = VOLUME_EXTRAS,
 ): T[] {
-  const newestFirst = backups.filter(({ extra }) => extra !== true).reverse()
-  const kept = new Set(
-    rule.flatMap(({ period, count }) => {
-      const periods = Map.groupBy(newestFirst, ({ timeMs }, position) => PERIODS[period](timeMs, position))
-      return [...periods.values()].slice(0, count).flatMap((each) => each.slice(0, 1))
-    }),
+  const regular = applyRule(
+    backups.filter(({ extra }) => extra !== true),
+    rule,
   )
-  const oldestMs = Math.min(...[...kept].map(({ timeMs }) => timeMs))
-  const extras = backups.filter(({ extra, timeMs }) => extra === true && (kept.size === 0 || timeMs >= oldestMs))
-  return backups.filter(
-    (backup) => kept.has(backup) || backup === backups.at(-1) || extras.slice(-MOST_EXTRAS).includes(backup),
-  )
+  const oldestMs = regular.length === 0 ? -Infinity : Math.min(...regular.map(({ timeMs }) => timeMs))
+  const extras = backups.filter(({ extra, timeMs }) => extra === true && timeMs >= oldestMs)
+  const kept = new Set([...regular, ...applyRule(extras, extraRule), backups.at(-1)])
+  return backups.filter((backup) => kept.has(backup))
+}
+
+function applyRule<T extends Pick<Backup, 'timeMs'>>(backups: readonly T[], rule: RetentionRule): readonly T[] {
+  return rule.flatMap(({ period, count }) => {
+    const periods = Map.groupBy(backups.toReversed(), ({ timeMs }, position) => PERIODS[period](timeMs, position))
+    return [...periods.values()].slice(0, count).flatMap((each) => each.slice(0, 1))
+  })
 }

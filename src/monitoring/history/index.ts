@@ -7,5 +7,6 @@
  *
  * The history store never delays or fails its caller. On a full disk, it keeps a limited number of records in memory.
  */
+export { HistoryArchive } from './archive.ts'
 export type { NewRecord, HistoryStore, RecordQuery, HistoryRecord } from './contract.ts'
 export { ManagerHistoryStore } from './store.ts'

@@ -197,6 +197,8 @@ export const RecoveryMessage = z.object({
   Warning: z.optional(TEXT),
   /** Something that has a backup was not restored. */
   Missing: z.optional(TEXT),
+  /** What to do next, in several lines. It comes last. */
+  Advice: z.optional(TEXT),
 })
 export type RecoveryMessage = Infer<typeof RecoveryMessage>
 

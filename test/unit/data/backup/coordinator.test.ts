@@ -34,3 +34,26 @@ test('a backup that is cancelled while it waits for its turn counts as failed, a
   assert.deepEqual([state, problem, dueMs > store.clock.wallMs()], ['failed', 'a user has cancelled it', true])
   await coordinator.resign()
 })
+
+for (const hasEntries of [true, false])
+  test(`an unchanged state is ${hasEntries ? 'saved for' : 'not saved without'} new entries of the audit log`, async () => {
+    const { calls, clock, save } = await scene([], [])
+    const { timeMs } = await save('cluster')
+    const asked: number[] = []
+    let reads = 0
+    const control = {
+      // The job waits at its own first request.
+      getBackups: (_: object, signal: AbortSignal) =>
+        (reads += 1) === 1 ? calls.getBackups() : untilAborted(new Promise(() => undefined), signal),
+    }
+    const history = { hasAuditSince: async (sinceMs: number) => asked.push(sinceMs) > 0 && hasEntries }
+    const components = { clock, control, history, logger: { warn: () => undefined }, wake: () => undefined }
+    const coordinator = new Coordinator(components as unknown as CoordinatorComponents)
+    for (let minute = 0; minute < 15; minute += 1) {
+      await clock.advance(60_000)
+      coordinator.advance(await calls.getBackups())
+      await nextTurn()
+    }
+    assert.deepEqual([asked, coordinator.listJobs().length], [[timeMs], Number(hasEntries)])
+    await coordinator.resign()
+  })

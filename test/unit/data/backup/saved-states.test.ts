@@ -34,3 +34,13 @@ test("the time of a volume's first backup gets a state that has the volume, also
   })
   assert.equal(chooseState(STATES, [...LISTS, first], 310 * MINUTE_MS).id, '390')
 })
+
+test('a state that was saved for a later change is not chosen for the backup of a volume', () => {
+  const list = BackupRepository.fromPartial({ id: 'cluster', backups: [{ snapshotId: '201', extra: true }] })
+  assert.equal(chooseState(STATES, [...LISTS, list], 200 * MINUTE_MS).id, '101')
+})
+
+test('an expired state is not chosen, because its images may be gone', () => {
+  const list = BackupRepository.fromPartial({ id: 'cluster', expired: ['201'] })
+  assert.equal(chooseState(STATES, [...LISTS, list], 250 * MINUTE_MS).id, '101')
+})

@@ -58,3 +58,10 @@ test('any jobs all get their turn, even if others give up, and those that confli
   })
   await fc.assert(property)
 })
+
+test("the cluster's state does not wait for the backups of volumes", async () => {
+  const turns = new Turns(new ManualClock())
+  for (const id of ['a', 'b', 'c']) await turns.take({ kind: 'save', repositories: [id], nodeId: id }, signal)
+  using turn = await turns.take({ kind: 'save', repositories: ['cluster'] }, signal)
+  assert.equal(turn.isAside, false)
+})

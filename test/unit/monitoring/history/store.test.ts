@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { existsSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { Readable } from 'node:stream'
 import { test, type TestContext } from 'node:test'
 import { setTimeout as delay } from 'node:timers/promises'
 import { systemClock } from '../../../../src/shared/base/clock.ts'
@@ -10,7 +11,7 @@ import { expectFaults } from '../../../kit/expected-faults.ts'
 import { silentLogger } from '../../../../src/shared/base/logger.ts'
 import { DatabaseThread } from '../../../../src/monitoring/history/database-thread.ts'
 import { HistoryDatabase } from '../../../../src/monitoring/history/database.ts'
-import { ManagerHistoryStore, type HistoryStore } from '../../../../src/monitoring/history/index.ts'
+import { HistoryArchive, ManagerHistoryStore, type HistoryStore } from '../../../../src/monitoring/history/index.ts'
 import type { Peers } from '../../../../src/shared/peer/index.ts'
 import { createFaults } from '../../../kit/basics.ts'
 import { TestPeers } from '../../../kit/peers.ts'
@@ -69,6 +70,26 @@ test('a new manager gets the records of a lost manager from the remaining one', 
   await first.stop()
   await cluster.change('a', 'removed')
   await untilCount(start('c', await cluster.add('c', 'manager')), 501)
+})
+
+test('an archive restores every record once, also if it is imported twice or arrives in small pieces', async (t) => {
+  const { cluster, start } = setUp(t)
+  const lost = start('a', await cluster.add('a', 'manager'))
+  for (let index = 0; index < 100; index++) lost.add({ kind: 'audit', subject: 'x', data: 'é\u2028\n'.repeat(100) })
+  const file = Buffer.from((await Array.fromAsync(new HistoryArchive(lost).export())).join(''))
+  const { records } = await lost.query({ limit: 1_000 })
+  await lost.stop()
+
+  const restored = start('b', await cluster.add('b', 'manager'))
+  const archive = new HistoryArchive(restored)
+  assert.equal(await archive.hasAuditSince(0), false)
+  for (const size of [1_001, file.length]) {
+    const pieces = Array.from({ length: Math.ceil(file.length / size) }, (_, at) => file.subarray(at * size, (at + 1) * size))
+    await archive.import(Readable.from(pieces, { objectMode: false }))
+  }
+  assert.equal(records.length, 100)
+  assert.deepEqual((await restored.query({ limit: 1_000 })).records, records)
+  assert.deepEqual([await archive.hasAuditSince(0), await archive.hasAuditSince(Date.now() + DAY_MS)], [true, false])
 })
 
 test('managers with equal files compare them only in every sixth round', async (t) => {
