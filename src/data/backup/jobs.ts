@@ -34,12 +34,12 @@ import { deriveSnapshotKey } from './keys.ts'
 import type { Granted, Permits } from './permits.ts'
 import type { JobErrors, SaveRequest } from '../../shared/peer/calls/backup.ts'
 import { STREAM_FILE } from './restic.ts'
-import { writeHistory, type HistoryComponents } from './saved-history.ts'
+import { writeHistory, type SavedHistoryComponents } from './saved-history.ts'
 import { IMAGES, STATE, type TargetSession } from './session.ts'
 import type { Workspace } from './workspace.ts'
 import { copyFromWorkers } from './worker-images.ts'
 
-export interface BackupJobComponents extends HistoryComponents {
+export interface BackupJobComponents extends SavedHistoryComponents {
   readonly workspace: Workspace
   readonly clock: Clock
   readonly control: ControlClient

@@ -7,20 +7,14 @@ import { NodeState, type BackupRepository } from '../../../proto/gen/objects.ts'
 import type { ClusterRestoreRequest, RecoveryMessage } from '../../shared/api-types/backups.ts'
 import { sleep } from '../../shared/base/clock.ts'
 import { isInFuture } from '../../shared/base/dates.ts'
-import {
-  failedPrecondition,
-  invalidArgument,
-  messageOf,
-  notFound,
-  permissionDenied,
-} from '../../shared/base/errors.ts'
+import { failedPrecondition, invalidArgument, messageOf, notFound, permissionDenied } from '../../shared/base/errors.ts'
 import { AUTOMATION_PAUSED_TEXT } from '../../shared/volumes/restore-notices.ts'
 import type { RestoreParameters } from './contract.ts'
 import { findItem } from './jobs.ts'
 import { deriveSnapshotKey, parseRecoveryKey } from './keys.ts'
 import type { Snapshot } from './restic.ts'
 import { restoreVolumes, type RestoreComponents } from './restores.ts'
-import { restoreHistory, type HistoryComponents } from './saved-history.ts'
+import { restoreHistory, type SavedHistoryComponents } from './saved-history.ts'
 import { restoreImages, type SavedImageComponents } from './saved-images.ts'
 import { chooseState, isCorruption, withStateFile, type SavedState } from './saved-states.ts'
 import { STATE, TargetSession } from './session.ts'
@@ -28,7 +22,7 @@ import { hasWrongKey, listStates, locate, toTarget } from './settings.ts'
 import { describeSpreading, type RestoredGroup } from './spreading.ts'
 import { checkReachable, parseTargetAddress } from './target/index.ts'
 
-export interface RecoveryComponents extends RestoreComponents, SavedImageComponents, HistoryComponents {
+export interface RecoveryComponents extends RestoreComponents, SavedImageComponents, SavedHistoryComponents {
   readonly swarm: { restore(request: RestoreParameters): Promise<string> }
   /** Reads the repositories and their backup lists from an `essaim swarm snapshot` file. */
   readRepositories(key: string, file: AsyncIterable<Uint8Array>): Promise<readonly BackupRepository[]>
@@ -63,7 +57,12 @@ export async function* recoverCluster(
         '--at has no effect, because the state and the volumes are restored already; for another time, restore ' +
         'volumes by their names, or start again on a fresh machine',
     }
-  const { restored, risks } = yield* restoreGroups(components, request.NoVolumes === true ? [] : plan.groups, atMs, signal)
+  const { restored, risks } = yield* restoreGroups(
+    components,
+    request.NoVolumes === true ? [] : plan.groups,
+    atMs,
+    signal,
+  )
   yield* restoreImages(components, ImageNeed.STANDBY, signal)
   yield* recoverHistory(components, signal)
   for (const name of plan.withoutBackup)

@@ -10,7 +10,14 @@ import { pipeline } from 'node:stream/promises'
 import * as z from 'zod/mini'
 import { dataLoss, hasCode, messageOf, unavailable } from '../../shared/base/errors.ts'
 import { whenSettled } from '../../shared/base/lifecycle.ts'
-import { asUser, READ_FILES, runConfined, WRITE_FILES, type ConfinedRequest, type SandboxMount } from '../../runtime/confined/index.ts'
+import {
+  asUser,
+  READ_FILES,
+  runConfined,
+  WRITE_FILES,
+  type ConfinedRequest,
+  type SandboxMount,
+} from '../../runtime/confined/index.ts'
 import { explainRestoreMemory } from './restore-memory.ts'
 import type { Workspace } from './workspace.ts'
 
@@ -123,14 +130,20 @@ export class Restic {
   }
 
   /** Passes a saved stream or file to `read`. The data is known to be complete only when this method resolves. */
-  async restoreStream(snapshotId: string, read: (stream: Readable) => Promise<unknown>, path = STREAM_FILE): Promise<void> {
+  async restoreStream(
+    snapshotId: string,
+    read: (stream: Readable) => Promise<unknown>,
+    path = STREAM_FILE,
+  ): Promise<void> {
     await this.#run({ args: ['dump', '--no-lock', snapshotId, path], read })
   }
 
   /** Lists the snapshots, oldest first. Their times can be trusted only if no worker can write to the repository. */
   async snapshots(): Promise<readonly Snapshot[]> {
     const listed = SNAPSHOTS.parse(JSON.parse(await this.#run({ args: ['snapshots', '--no-lock', '--json'] })))
-    return listed.map(({ id, time, paths }) => ({ id, timeMs: Date.parse(time), paths })).sort((a, b) => a.timeMs - b.timeMs)
+    return listed
+      .map(({ id, time, paths }) => ({ id, timeMs: Date.parse(time), paths }))
+      .sort((a, b) => a.timeMs - b.timeMs)
   }
 
   /** Reads all data, and checks it against its hashes. */

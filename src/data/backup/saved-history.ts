@@ -9,7 +9,7 @@ import type { Snapshot } from './restic.ts'
 import { isCorruption } from './saved-states.ts'
 import { STATE, type TargetSession } from './session.ts'
 
-export interface HistoryComponents {
+export interface SavedHistoryComponents {
   readonly logger: Logger
   readonly history: {
     export(): AsyncIterable<string>
@@ -26,7 +26,7 @@ const HISTORY_FILE = '/history'
  * state must still be saved.
  */
 export async function writeHistory(
-  { history, logger }: HistoryComponents,
+  { history, logger }: SavedHistoryComponents,
   directory: string,
   signal: AbortSignal,
 ): Promise<readonly SandboxMount[]> {
@@ -51,7 +51,7 @@ export async function writeHistory(
  * @throws unavailable `backup-target`, `history-failed`; the error of the oldest snapshot if all are corrupt
  */
 export async function restoreHistory(
-  { history }: HistoryComponents,
+  { history }: SavedHistoryComponents,
   session: TargetSession,
   states: readonly Snapshot[],
 ): Promise<Snapshot | undefined> {

@@ -66,7 +66,9 @@ export function chooseState(
   const isForChange = listed.some(({ snapshotId, extra }) => snapshotId === after?.id && extra)
   const times = repositories.flatMap(({ volume, backups }) => (volume ? backups.map(({ timeMs }) => timeMs) : []))
   const isFollowed = ({ timeMs: stateMs }: SavedState): boolean =>
-    times.some((ms) => ms <= atMs && (!before || (!isForChange && ms > before.timeMs && stateMs - ms <= STATE_DELAY_MS)))
+    times.some(
+      (ms) => ms <= atMs && (!before || (!isForChange && ms > before.timeMs && stateMs - ms <= STATE_DELAY_MS)),
+    )
   // If a volume got its first backup after the earlier state, that state may not contain the volume at all.
   const hasFirstBackup = ({ timeMs: stateMs }: SavedState): boolean =>
     repositories.some(({ volume, backups: [first] }) => {

@@ -54,6 +54,7 @@ function toSpecIdentity({ spec, specVersion, schedule }: Service): unknown {
   return schedule ? { ...spec, task: { ...spec?.task, forceUpdate: 0 } } : specVersion
 }
 
+// eslint-disable-next-line @typescript-eslint/no-unnecessary-type-parameters -- `Kind` ties a function to its objects
 function listValuableParts<Kind extends ObjectKind>(view: ReadView, kind: Kind): readonly unknown[] {
   const select = VALUABLE_PARTS[kind]
   return select ? [...view.list(kind)].map((object) => [object.id, select(object)]) : []

@@ -66,7 +66,11 @@ function withCorrectDates(repository: BackupRepository, date: DateRange, nextMs:
 /**
  * After the clock has jumped forward, new backups count separately. Their new day or month must not expire an old one.
  */
-function selectKeptAt({ earliestMs }: DateRange, { id, backups }: BackupRepository, rule: RetentionRule): readonly Backup[] {
+function selectKeptAt(
+  { earliestMs }: DateRange,
+  { id, backups }: BackupRepository,
+  rule: RetentionRule,
+): readonly Backup[] {
   const extraRule = id === STATE_REPOSITORY ? STATE_EXTRAS : undefined
   const series = Map.groupBy(backups, ({ timeMs }) => isInFuture(timeMs, earliestMs, CLOCK_SKEW_MS))
   const kept = new Set([...series.values()].flatMap((each) => selectKept(each, rule, extraRule)))

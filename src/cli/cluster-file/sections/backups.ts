@@ -1,6 +1,7 @@
 /** The section `backups`: the settings of `backup enable`. */
 import type { BackupEnableRequest, BackupPlan, BackupSettingsJson } from '../../../shared/api-types/backups.ts'
 import type { Cli } from '../../command.ts'
+import { maybeSaveRecoveryKey } from '../../recovery-key.ts'
 import type { SectionOf } from '../schema.ts'
 import { createRenaming, describeCredential, inPlace, listDifferences, toDisablingStep } from '../section.ts'
 import { withoutEmpty, type FileSection } from '../section.ts'
@@ -32,10 +33,12 @@ async function read(cli: Cli): Promise<BackupsSection> {
 
 async function enable(cli: Cli, body: BackupEnableRequest): Promise<void> {
   const { RecoveryKey } = await cli.client().call('POST /backups/enable', { body })
-  if (RecoveryKey === undefined) return
-  // The output of a script is often kept in a log.
-  const place = cli.stdout.isTTY ? `This is it:\n\n    ${RecoveryKey}\n` : '"essaim backup key" shows it.'
-  cli.stdout.write(`Store the recovery key outside the cluster. Without it, nobody can restore one. ${place}\n`)
+  if (RecoveryKey !== undefined) {
+    // The output of a script is often kept in a log.
+    const place = cli.stdout.isTTY ? `This is it:\n\n    ${RecoveryKey}\n` : '"essaim backup key" shows it.'
+    cli.stdout.write(`Store the recovery key outside the cluster. Without it, nobody can restore one. ${place}\n`)
+  }
+  if (body.URL !== undefined) await maybeSaveRecoveryKey(cli, body.URL)
 }
 
 export const backups: FileSection<'backups'> = {

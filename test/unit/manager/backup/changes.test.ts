@@ -78,7 +78,7 @@ test('tasks, logins and scheduled restarts do not make the state due', async () 
   assert.equal(await isDue(), false)
 })
 
-test('a change directly after a backup is due within a minute, but not at once', async () => {
+test('a change directly after a backup is due within a minute, but not immediately', async () => {
   const { clock, isDue, saveState, store } = await savedCluster()
   await saveState()
   await store.update(addSecret('s'))

@@ -84,7 +84,9 @@ test('an archive restores every record once, also if it is imported twice or arr
   const archive = new HistoryArchive(restored)
   assert.equal(await archive.hasAuditSince(0), false)
   for (const size of [1_001, file.length]) {
-    const pieces = Array.from({ length: Math.ceil(file.length / size) }, (_, at) => file.subarray(at * size, (at + 1) * size))
+    const pieces = Array.from({ length: Math.ceil(file.length / size) }, (_, at) =>
+      file.subarray(at * size, (at + 1) * size),
+    )
     await archive.import(Readable.from(pieces, { objectMode: false }))
   }
   assert.equal(records.length, 100)
