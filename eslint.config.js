@@ -131,7 +131,7 @@ const oneAssignment = {
 /** The files in which the texts of other programs enter, each with these programs. They turn the texts into codes. */
 const TRANSLATORS = {
   'src/shared/causes/foreign-texts.ts': 'Docker, and earlier builds of Essaim',
-  'src/shared/compose/yaml.ts': 'the YAML library',
+  'src/shared/compose/yaml-errors.ts': 'the YAML library',
   'src/api/control-client.ts': 'grpc-js',
   'src/api/json-body.ts': 'JSON.parse',
   'src/cli/client-errors.ts': "Docker, and Go's HTTP server",
