@@ -75,7 +75,7 @@ test('the guide to variables works as written', async () => {
   assert.match(stored, /SESSION_KEY.*s3cret/)
   assert.doesNotMatch(stored, /TAG/)
 
-  await follow('Keep the secrets in git')
+  await follow('Encrypt the file')
   await run('shop', 'git -c user.name=Ada -c user.email=ada@shop commit -qm Secrets; git clone -q . ../ci')
   assert.doesNotMatch(await run('ci', 'cat secrets.yaml'), /hunter3/)
   await assert.rejects(follow('Deploy them from CI', 'ci'), /Failed to get the data key/)
