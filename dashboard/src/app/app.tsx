@@ -9,9 +9,9 @@ import { useStatus } from '../data/cluster.ts'
 import { connection, keepConnected } from '../data/connection.ts'
 import { useStore } from '../data/store.ts'
 import { Empty, formatTime, Notice, Page, Toast } from '../ui/index.ts'
-import { PAGES, type PageEntry, type PageProps } from './pages.ts'
+import { PAGES, type PageEntry } from './pages.ts'
 import { Palette } from './palette.tsx'
-import { href, useRoute } from './router.ts'
+import { href, useRoute, type PageProps } from './router.ts'
 import { Sidebar } from './sidebar.tsx'
 
 export function App() {

@@ -2,11 +2,7 @@
 import type { ComponentType } from 'preact'
 import { Overview } from '../pages/overview/index.tsx'
 import type { IconName } from '../ui/index.ts'
-
-export interface PageProps {
-  /** The object that the URL names, or '' for the list. */
-  readonly name: string
-}
+import type { PageProps } from './router.ts'
 
 export interface PageEntry {
   /** The first part of the URL. */

@@ -9,6 +9,11 @@ export interface Route {
   readonly params: Readonly<Record<string, string>>
 }
 
+export interface PageProps {
+  /** The object that the URL names, or '' for the list. */
+  readonly name: string
+}
+
 type Params = Readonly<Record<string, string | number | undefined>>
 
 function parseRoute(hash: string): Route {

@@ -1,8 +1,7 @@
 /** The Nodes page: how full is each node, and can it be taken out? */
 import type { Node } from '../../../../src/shared/api-types/cluster.ts'
 import { formatNodeLoss, type NodeUsage } from '../../../../src/shared/api-types/metrics.ts'
-import type { PageProps } from '../../app/pages.ts'
-import { href } from '../../app/router.ts'
+import { href, type PageProps } from '../../app/router.ts'
 import { useNodes, useStatus, useUsage } from '../../data/cluster.ts'
 import { useMay } from '../../data/user.ts'
 import {

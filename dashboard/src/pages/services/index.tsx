@@ -1,7 +1,6 @@
 /** The list of services, and the page that shows one service's state and changes. */
 import type { Service } from '../../../../src/shared/api-types/swarm.ts'
-import type { PageProps } from '../../app/pages.ts'
-import { href, navigate, useParam } from '../../app/router.ts'
+import { href, navigate, useParam, type PageProps } from '../../app/router.ts'
 import { useServices, useStatus, useTasks, useUsage } from '../../data/cluster.ts'
 import { useLive } from '../../data/live.ts'
 import { UsagePlots } from '../../plots/usage-plots.tsx'

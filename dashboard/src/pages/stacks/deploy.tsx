@@ -1,8 +1,7 @@
 /** The form that takes a Compose file. */
 import { useEffect, useState } from 'preact/hooks'
 import { messageOf } from '../../../../src/shared/base/errors.ts'
-import type { PageProps } from '../../app/pages.ts'
-import { useParam } from '../../app/router.ts'
+import { useParam, type PageProps } from '../../app/router.ts'
 import type { Live } from '../../data/live.ts'
 import { showToast, Field, formatList, Loaded, Notice } from '../../ui/index.ts'
 import { createDraft, findMistake, listOverrides, loadBasis, NEW_STACK, propose } from './draft.ts'
