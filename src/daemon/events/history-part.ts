@@ -80,5 +80,5 @@ export function createHistoryPart(
 
 function toSafeLine(data: Uint8Array): string {
   const text = stripVTControlCharacters(Buffer.from(data.subarray(0, MAX_LINE_BYTES)).toString())
-  return toSafeText(text).trimEnd()
+  return toSafeText(text).trimEnd() + (data.length > MAX_LINE_BYTES ? '…' : '')
 }

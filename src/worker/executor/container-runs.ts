@@ -40,7 +40,8 @@ function toRunState(container: BriefInspect): ContainerRun['state'] {
 /** Returns the end of the last health check's output, because programs print their error last. */
 export function quoteCheck({ State }: BriefInspect): string {
   const { Output = '', ExitCode = 1 } = State.Health?.Log.at(-1) ?? {}
-  const output = Output.replaceAll(/\s+/g, ' ').trim().slice(-MAX_OUTPUT_LENGTH).toWellFormed()
+  const output = Output.replaceAll(/\s+/g, ' ').trim()
+  if (output.length > MAX_OUTPUT_LENGTH) return `…${output.slice(1 - MAX_OUTPUT_LENGTH).toWellFormed()}`
   return output || `exit status ${ExitCode}`
 }
 

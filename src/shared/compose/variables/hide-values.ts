@@ -26,6 +26,8 @@ const MIN_DISTINCT_LENGTH = 8
 const MAX_VALUES = 2_000
 const MAX_MATCHES = 10
 const MAX_TEXT_LENGTH = 4_096
+/** So many characters of a password's start or end count as a piece of it, if a cut is near enough. */
+const PIECE_LENGTH = 3
 
 export const toReference = (name: string): string => `\${${name}}`
 
@@ -49,7 +51,13 @@ export function listPasswords(record: ReleaseVariables, expansion: Expansion = {
   }
   const sources = [record.Sources, record.Settings?.Sources].filter((each) => each !== undefined)
   const variables = sources.flatMap((each) => listVariables(each, expansion))
-  return new Map(variables.flatMap(([name, value]) => (isPassword(name, value) ? [[value, name] as const] : [])))
+  const passwords = variables.filter(([name, value]) => isPassword(name, value))
+  return new Map(passwords.flatMap(([name, value]) => withLines(value).map((text) => [text, name] as const)))
+}
+
+/** A log has a private key as single lines. */
+function withLines(value: string): readonly string[] {
+  return [value, ...value.split(/\r?\n/).filter((line) => line.length >= MIN_DISTINCT_LENGTH)]
 }
 
 function listVariables(sources: VariableSources, expansion: Expansion): readonly (readonly [string, string])[] {
@@ -65,11 +73,35 @@ function listVariables(sources: VariableSources, expansion: Expansion): readonly
   ]
 }
 
-/** Hides the result of `listPasswords` in a program's output. */
+/** Hides the result of `listPasswords` in a program's output. A shortened text must have `…` at its cut. */
 export function hidePasswords(text: string, passwords: NamesByValue): string {
   const toPattern = (value: string): string =>
     value.length < MIN_DISTINCT_LENGTH ? `(?<![A-Za-z\\d])${RegExp.escape(value)}(?![A-Za-z\\d])` : RegExp.escape(value)
-  return replaceValues(text, passwords, toPattern) ?? '(hidden)'
+  const hidden = replaceValues(text, passwords, toPattern)
+  if (hidden === undefined) return '(hidden)'
+  const values = [...passwords.keys()]
+  return values.reduce(withoutCutEnd, values.reduce(withoutCutStart, hidden))
+}
+
+/** Moves the last cut of a text back, if it may lie in the password. Dropping too much keeps the time linear. */
+function withoutCutStart(text: string, password: string): string {
+  const cut = text.lastIndexOf('…')
+  for (let at = Math.max(0, cut - password.length + 1); at < cut; at += 1) {
+    const piece = text.slice(at, Math.min(at + PIECE_LENGTH, cut))
+    if (password.startsWith(piece)) return text.slice(0, at) + text.slice(cut)
+  }
+  return text
+}
+
+/** The same for the first cut of a text that has lost its beginning. */
+function withoutCutEnd(text: string, password: string): string {
+  const afterCut = text.indexOf('…') + 1
+  if (afterCut === 0) return text
+  for (let at = Math.min(text.length, afterCut + password.length - 1); at > afterCut; at -= 1) {
+    const piece = text.slice(Math.max(at - PIECE_LENGTH, afterCut), at)
+    if (password.endsWith(piece)) return text.slice(0, afterCut) + text.slice(at)
+  }
+  return text
 }
 
 /** Replaces each occurrence of the values. Returns undefined if the text must be hidden completely. */

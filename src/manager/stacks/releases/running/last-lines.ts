@@ -28,34 +28,23 @@ export async function readLastLines(access: LogAccess, taskId: string, signal: A
   const limit = new AbortController()
   const timer = clock.after(LOG_TIMEOUT_MS, () => limit.abort())
   const limited = AbortSignal.any([signal, limit.signal])
-  let text = await readOnce(access, taskId, limited)
+  let lines = await readOnce(access, taskId, limited)
   // Retry, because after a leader change the node needs a moment to open its new session.
-  while (text === undefined && !limited.aborted) {
+  while (lines === undefined && !limited.aborted) {
     await sleep(clock, LOG_RETRY_MS, signal)
-    text = await readOnce(access, taskId, limited)
+    lines = await readOnce(access, taskId, limited)
   }
   timer.clear()
-  return (text ?? '')
-    .trimEnd()
-    .split('\n')
-    .slice(-LOG_LINES)
-    .map((line) => shorten(line, LOG_LINE_LENGTH))
-    .join('\n')
+  return (lines ?? []).join('\n').trimEnd()
 }
 
 /** Returns undefined if the node has not sent the log. */
-async function readOnce({ logs }: LogAccess, taskId: string, signal: AbortSignal): Promise<string | undefined> {
-  const read = { text: '', isWhole: true }
+async function readOnce({ logs }: LogAccess, taskId: string, signal: AbortSignal): Promise<string[] | undefined> {
+  const read = { lines: [] as string[], isWhole: true }
   const write = async ({ lines, missing }: LogsReply): Promise<void> => {
     read.isWhole &&= missing.length === 0
-    const added = lines.map(
-      ({ data }) =>
-        `${data
-          .toString()
-          .trimEnd()
-          .slice(0, LOG_LINE_LENGTH * 2)}\n`,
-    )
-    read.text = (read.text + added.join('')).slice(-LOG_LINES * LOG_LINE_LENGTH * 2)
+    const added = lines.slice(-LOG_LINES).flatMap(({ data }) => data.toString().trimEnd().split('\n').slice(-LOG_LINES))
+    read.lines = [...read.lines, ...added.map((line) => shorten(line, LOG_LINE_LENGTH))].slice(-LOG_LINES)
   }
   const options = {
     follow: false,
@@ -68,5 +57,5 @@ async function readOnce({ logs }: LogAccess, taskId: string, signal: AbortSignal
   }
   const reading = logs.logs({ serviceIds: [], taskIds: [taskId], options }, { write }, { signal })
   await whenSettled(untilAborted(reading, signal))
-  return read.isWhole || read.text !== '' ? read.text : undefined
+  return read.isWhole || read.lines.length > 0 ? read.lines : undefined
 }
