@@ -1,4 +1,7 @@
-/** Follows docs/guides/vpn.md: a public manager is the WireGuard hub of two workers, each behind its own NAT router. */
+/**
+ * Follows docs/guides/public-cloud.md: a public manager is the WireGuard hub of two workers, each behind its own NAT
+ * router.
+ */
 import assert from 'node:assert/strict'
 import { after, before, test } from 'node:test'
 import type { Host } from '../../deploy/hosts/index.ts'

@@ -152,7 +152,7 @@ test(
       '-ec',
       'ip link add eth0 up type veth peer name router; ip link set router up; ip address add 192.0.2.1/24 dev router',
     )
-    const page = commandsOf(join(import.meta.dirname, '../../../docs/guides/lan.md'))
+    const page = commandsOf(join(import.meta.dirname, '../../../docs/guides/networks.md'))
     for (const line of page.get('Put a service on the physical network') ?? []) {
       const client = line.startsWith('essaim ') ? dockerOf(daemon, join(ROOT, 'bin/essaim')) : docker
       await client(
