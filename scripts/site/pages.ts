@@ -9,7 +9,7 @@ import { listHeadings, listTargets, LOCAL_TARGET, resolveTarget } from './markdo
 export const ROOT = join(import.meta.dirname, '../..')
 export const OPENAPI = 'docs/reference/openapi.yaml'
 export const IMAGES = 'docs/images'
-export const SOURCES = globSync(['*.md', 'dashboard/*.md', 'docs/**/*.md'], { cwd: ROOT }).sort()
+export const SOURCES = globSync(['*.md', 'dashboard/*.md', 'docs/**/*.md', 'test/*.md'], { cwd: ROOT }).sort()
 const INDEX = 'docs/README.md'
 
 /** Maps a path in the site to its Markdown. */
