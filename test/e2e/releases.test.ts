@@ -7,7 +7,7 @@ import { loadImages } from '../apps/images.ts'
 import { eventually, ROOT, TestCluster, type TestHost } from '../kit/cluster.ts'
 import type { LoadResult } from '../kit/load-client.ts'
 import { Project } from '../kit/project.ts'
-import { startLoad } from '../kit/steady-load.ts'
+import { MAX_OUTSTANDING_FOR_HTTPD, startLoad } from '../kit/steady-load.ts'
 import { TestUsers } from '../kit/users.ts'
 
 /** The nightly run makes five. */
@@ -53,7 +53,7 @@ async function assertVersionEverywhere(version: string): Promise<void> {
 }
 
 async function underLoad(action: () => Promise<unknown>): Promise<LoadResult> {
-  using load = startLoad(cluster, [page()], REQUESTS_PER_SECOND)
+  using load = startLoad(cluster, [page()], REQUESTS_PER_SECOND, MAX_OUTSTANDING_FOR_HTTPD)
   await action()
   return await load.stop()
 }

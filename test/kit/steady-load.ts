@@ -9,6 +9,11 @@ export const REQUESTS_PER_SECOND = 500
 const KEPT_CONNECTIONS = 12
 /** Above this number, the machine is too busy for the rate. More requests would queue up until they look lost. */
 const MAX_OUTSTANDING = 100
+/**
+ * busybox's httpd queues nine connections, and its kernel drops further ones. On a busy machine, more concurrent
+ * requests would be lost by the application, and not by the cluster.
+ */
+export const MAX_OUTSTANDING_FOR_HTTPD = 8
 
 /** Sends requests to the URLs in turn. `stop` returns the results. */
 export function startLoad(
