@@ -775,6 +775,13 @@ paths:
         - http
       description: Returns the settings, the routes with their traffic, and the certificates.
       x-role: admin
+      parameters:
+        - name: probe
+          in: query
+          description: The manager also connects to each task, and counts only those that accept among `HealthyTasks`.
+          schema:
+            default: false
+            type: boolean
       responses:
         "200":
           description: Success.

@@ -27,6 +27,7 @@ import type { NodeHttpReport, TraceStep } from '../shared/api-types/http.ts'
 import { AccessLog } from './access-log.ts'
 import { mayHaveRoutes, readContainers, type RoutedContainer } from './containers.ts'
 import type { AssignedProxy, HttpAssignment, HttpEndpoint } from './contract.ts'
+import { ServerProbes } from './probes.ts'
 import { Departure } from './departure.ts'
 import { ErrorLogFilter, isFailedOrSlow, toStackLogName } from './error-log.ts'
 import { Haproxy, type LoggedRequest, type MemoryDirectories, type Servers } from './haproxy/index.ts'
@@ -90,6 +91,7 @@ export class HttpProxy implements AssignedProxy {
   readonly #gaps = new PlannedGaps()
   readonly #runningRequests: RunningRequests
   readonly #errorLogFilter: ErrorLogFilter
+  readonly #probes: ServerProbes
   readonly #unsubscribe: () => void
   #assignment: HttpAssignment | undefined
   /** The services of the last assignment that was applied to HAProxy. */
@@ -111,6 +113,7 @@ export class HttpProxy implements AssignedProxy {
     this.#components = components
     this.accessLog = new AccessLog(join(dataRoot, 'access-logs'), logger)
     this.#errorLogFilter = new ErrorLogFilter(components)
+    this.#probes = new ServerProbes(clock)
     const listener = {
       request: (route: Route, request: LoggedRequest) => this.#record(route, request),
       waiting: () => this.#onWaiting?.(),
@@ -246,6 +249,21 @@ export class HttpProxy implements AssignedProxy {
     }
   }
 
+  /** Connects to the servers of all routes. Returns by route id how many refuse, are silent or fail their check. */
+  async countFailingServers(): Promise<ReadonlyMap<string, number>> {
+    const servers = (await this.#haproxy.routes()).flatMap(({ route, servers: all, onOverlays, unhealthy }) =>
+      all.map((server) => ({
+        server,
+        isOnOverlay: onOverlays?.has(server) === true,
+        routeId: route.id,
+        isUnhealthy: unhealthy.includes(server),
+      })),
+    )
+    const unreachable = new Set(await this.#probes.listUnreachable(servers))
+    const failing = servers.filter((server) => server.isUnhealthy || unreachable.has(server))
+    return new Map([...Map.groupBy(failing, ({ routeId }) => routeId)].map(([id, { length }]) => [id, length]))
+  }
+
   /** Returns the limits that have recently refused or delayed an address. */
   async listStrains(): Promise<readonly Partial<Strain>[]> {
     const reached = await this.#haproxy.reachedLimits()
@@ -253,12 +271,13 @@ export class HttpProxy implements AssignedProxy {
   }
 
   /** @throws failed-precondition `http-disabled`; unavailable `proxy-lost` */
-  trace(request: TraceRequest): Promise<readonly TraceStep[]> {
+  trace({ explainTasks, ...request }: TraceRequest): Promise<readonly TraceStep[]> {
     const assignment = this.#assignment
     if (assignment === undefined)
       throw failedPrecondition('http-disabled', 'the HTTP ingress is off on this node: run "essaim http enable"')
     if (!this.#haproxy.isRunning) throw unavailable('proxy-lost', this.#problem())
-    return trace({ haproxy: this.#haproxy, assignment, endpointsOf: (route) => this.#endpointsOf(route) }, request)
+    const endpointsOf = (route: Route): readonly HttpEndpoint[] => this.#endpointsOf(route)
+    return trace({ haproxy: this.#haproxy, assignment, endpointsOf, explainTasks }, request)
   }
 
   /** Returns the pages to which the stack's tasks have responded in time. */

@@ -1,9 +1,8 @@
 /** Explains step by step how this node's proxy would handle a request. No application gets the request. */
-import { connect, type TcpNetConnectOpts } from 'node:net'
 import type { TraceStep } from '../shared/api-types/http.ts'
-import { OVERLAY_SOURCE } from '../shared/networks/overlay-source.ts'
 import type { HttpAssignment, HttpEndpoint } from './contract.ts'
 import type { Haproxy, Probe } from './haproxy/index.ts'
+import { probeServer, type Reachability } from './probes.ts'
 import { hostsOf, mayRedirect, type Middleware, type Route } from '../shared/http-routes/index.ts'
 
 export interface TraceRequest extends Pick<Probe, 'method' | 'headers' | 'client'> {
@@ -12,19 +11,27 @@ export interface TraceRequest extends Pick<Probe, 'method' | 'headers' | 'client
    * Returns whether the caller may see the routes of a stack; '' stands for routes outside all stacks. Default: all.
    */
   readonly shows?: (stack: string) => boolean
+  /** Returns the reasons why the tasks of a service are not ready. Only the managers know them. Never rejects. */
+  readonly explainTasks?:
+    ((service: { readonly id: string; readonly name: string }) => Promise<readonly string[]>) | undefined
 }
 
-export interface TracedProxy {
+export interface TracedProxy extends Pick<TraceRequest, 'explainTasks'> {
   readonly haproxy: Haproxy
   readonly assignment: HttpAssignment
   endpointsOf(route: Route): readonly HttpEndpoint[]
 }
 
-const CONNECT_TIMEOUT_MS = 2_000
 /** A trace tries at most this many tasks, and lists at most this many other routers. */
 const LISTED_LIMIT = 20
 const FOREIGN = 'a route of another stack takes this request; an admin can trace it'
 const REFUSED = 'responds with 400: the path is malformed, or applications could read it as that of another route'
+
+const FAULTS: Readonly<Record<Reachability, string>> = {
+  accepts: '',
+  refuses: 'refuses connections; check the label of the port, and that the application listens on 0.0.0.0',
+  silent: 'does not respond; check that the firewalls allow the data path port (4789/udp) between the nodes',
+}
 
 type Shown = (route: Route) => boolean
 
@@ -32,7 +39,7 @@ const step = (Step: string, Result: TraceStep['Result'], Detail: string): TraceS
 
 export async function trace(
   proxy: TracedProxy,
-  { url, shows = () => true, ...request }: TraceRequest,
+  { url, shows = () => true, ...request }: Omit<TraceRequest, 'explainTasks'>,
 ): Promise<readonly TraceStep[]> {
   const isShown: Shown = ({ source, targets }) => [source, ...targets].every(({ stack }) => shows(stack))
   const scheme = url.protocol === 'https:' ? 'https' : 'http'
@@ -117,36 +124,26 @@ async function taskSteps(proxy: TracedProxy, route: Route): Promise<readonly Tra
   const { balancer, targets } = route
   if (balancer === undefined) return []
   const endpoints = proxy.endpointsOf(route).slice(0, LISTED_LIMIT)
-  if (endpoints.length === 0) {
-    return targets.some(({ scalesToZero }) => scalesToZero)
-      ? [step('task', 'ok', 'the service is idle; the request starts a task and waits for it')]
-      : [
-          step(
-            'task',
-            'failed',
-            `responds with 503: ${targets.map(({ name }) => name).join(', ')} has no task that is ready`,
-          ),
-        ]
-  }
+  if (endpoints.length === 0) return await stepsWithoutTask(proxy, targets)
   const unhealthy = (await proxy.haproxy.routes()).find((each) => each.route.id === route.id)?.unhealthy ?? []
   return Promise.all(
-    endpoints.map(async ({ name, address, port = balancer.port, isOnOverlay }) => {
+    endpoints.map(async ({ name, address, port = balancer.port, isOnOverlay = false }) => {
       const server = `${address}:${port}`
-      const target = { host: address, port, ...(isOnOverlay && { localAddress: OVERLAY_SOURCE }) }
-      const fault = (await whyUnreachable(target)) ?? (unhealthy.includes(server) && 'fails its health check')
+      const fault =
+        FAULTS[await probeServer({ server, isOnOverlay })] || (unhealthy.includes(server) && 'fails its health check')
       return step('task', fault ? 'failed' : 'ok', `${name} at ${server} ${fault || 'accepts connections'}`)
     }),
   )
 }
 
-function whyUnreachable(target: TcpNetConnectOpts): Promise<string | undefined> {
-  const socket = connect({ ...target, signal: AbortSignal.timeout(CONNECT_TIMEOUT_MS) })
-  const refused = 'refuses connections; check the label of the port, and that the application listens on 0.0.0.0'
-  const silent = 'does not respond; check that the firewalls allow the data path port (4789/udp) between the nodes'
-  return new Promise<string | undefined>((resolve) => {
-    socket.on('connect', () => resolve(undefined))
-    socket.on('error', (error: NodeJS.ErrnoException) => resolve(error.code === 'ECONNREFUSED' ? refused : silent))
-  }).finally(() => socket.destroy())
+async function stepsWithoutTask(proxy: TracedProxy, targets: Route['targets']): Promise<readonly TraceStep[]> {
+  if (targets.some(({ scalesToZero }) => scalesToZero))
+    return [step('task', 'ok', 'the service is idle; the request starts a task and waits for it')]
+  const names = targets.map(({ name }) => name).join(', ')
+  const reasons = await Promise.all(targets.map(async (target) => (await proxy.explainTasks?.(target)) ?? []))
+  return [`responds with 503: ${names} has no task that is ready`, ...reasons.flat().slice(0, LISTED_LIMIT)].map(
+    (detail) => step('task', 'failed', detail),
+  )
 }
 
 function describe(middleware: Middleware): string {

@@ -141,7 +141,7 @@ const ls: CommandSpec = {
   help: 'List routes, with the traffic of the last minute',
   options: [LIST_FORMAT],
   async run(cli, _args, options) {
-    const state = await readStatus(cli)
+    const state = await cli.client().call('GET /http', { query: { probe: true } })
     if (!state.Enabled) throw failedPrecondition('http-disabled', 'the HTTP ingress is off: run "essaim http enable"')
     const format = options['format'] as string | undefined
     const fields: Fields<HttpRoute> = { ...ROUTE_FIELDS, Certificate: ['CERTIFICATE', expiryIn(state)] }

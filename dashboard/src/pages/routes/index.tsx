@@ -26,7 +26,7 @@ export function RoutesPage() {
 }
 
 function AllRoutes() {
-  const live = useLive('GET /http', { on: ['service'], everyMs: 5_000 })
+  const live = useLive('GET /http', { query: { probe: true }, on: ['service'], everyMs: 5_000 })
   const desired = new Map(useServices().data?.map((each) => [serviceNameOf(each), each.ServiceStatus?.DesiredTasks]))
   const routes = (live.data?.Routes ?? [])
     .map((route) => ({ ...route, desiredTasks: desired.get(route.Service) }))

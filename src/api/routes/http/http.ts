@@ -5,7 +5,7 @@
 import { isIP } from 'node:net'
 import type { CertificateState } from '../../../../proto/gen/objects.ts'
 import { UpdateHttpRequest, type HttpImports_Item } from '../../../../proto/gen/control.ts'
-import { invalidArgument } from '../../../shared/base/errors.ts'
+import { ignoreClass, invalidArgument } from '../../../shared/base/errors.ts'
 import { hasRole, mayDeploy, refusal } from '../../../shared/access/index.ts'
 import type {
   AccessLogReply,
@@ -27,6 +27,7 @@ import type { ApiRoute } from '../../route.ts'
 import { ownRoute, readParameters, type Caller, type RouteCall } from '../../own-route.ts'
 import { readJson, type RemoteEngine } from '../remote-containers.ts'
 import { toHttpSettingsJson, toHttpUpdate } from './settings.ts'
+import { explainUnreadyTasks } from './unready-tasks.ts'
 
 export interface HttpRouteDeps {
   readonly control: ControlClient
@@ -104,12 +105,19 @@ async function removeImports(ctx: RouteCall<'DELETE /http/import'>, { control }:
   await control.removeHttpImports({ names: ctx.query.name }, ctx.signal)
 }
 
-async function status(ctx: Caller, deps: HttpRouteDeps): Promise<HttpStatus> {
+async function status(ctx: RouteCall<'GET /http'>, deps: HttpRouteDeps): Promise<HttpStatus> {
   const { settings, warnings, certificates } = await deps.control.getHttp({}, ctx.signal)
   const { parseReport } = await import('./http-replies.ts')
-  const responses = settings?.enabled === true ? await askNodes(ctx, deps, '/http', parseReport) : []
+  const [responses, failing] = await Promise.all([
+    settings?.enabled === true ? askNodes(ctx, deps, '/http', parseReport) : [],
+    // A lost proxy is among the problems of the nodes.
+    ctx.query.probe ? deps.proxy.countFailingServers().catch(ignoreClass('unavailable')) : undefined,
+  ])
   const reports = responses.flatMap(({ reply }) => reply ?? [])
-  const routes = mergeRoutes(reports.flatMap(({ Routes }) => Routes))
+  const routes = mergeRoutes(reports.flatMap(({ Routes }) => Routes)).map((route) => ({
+    ...route,
+    HealthyTasks: Math.min(route.HealthyTasks, Math.max(0, route.Tasks - (failing?.get(route.ID) ?? 0))),
+  }))
   const ofNodes = responses.length === 0 ? [] : await listWarnings(ctx, deps, responses)
   return {
     Enabled: settings?.enabled ?? false,
@@ -172,7 +180,10 @@ function mergeRoutes(routes: readonly NodeRoute[]): readonly HttpRoute[] {
 const badParameter = (name: string, allowed: string): Error =>
   invalidArgument('bad-parameter', `invalid value for parameter "${name}": it must be ${allowed}`)
 
-async function trace(ctx: RouteCall<'GET /http/trace'>, { proxy }: HttpRouteDeps): Promise<readonly TraceStep[]> {
+async function trace(
+  ctx: RouteCall<'GET /http/trace'>,
+  { proxy, control }: HttpRouteDeps,
+): Promise<readonly TraceStep[]> {
   const url = URL.parse(ctx.query.url)
   if (url === null || !/^https?:$/.test(url.protocol)) throw badParameter('url', 'a URL with http:// or https://')
   const method = ctx.query.method.toUpperCase()
@@ -186,7 +197,8 @@ async function trace(ctx: RouteCall<'GET /http/trace'>, { proxy }: HttpRouteDeps
   })
   const { user } = ctx
   const shows = (stack: string): boolean => user === undefined || hasRole(user, 'admin') || mayDeploy(user, stack)
-  return await proxy.trace({ url, method, client, headers: Object.fromEntries(headers), shows })
+  const explainTasks = explainUnreadyTasks.bind(undefined, control)
+  return await proxy.trace({ url, method, client, headers: Object.fromEntries(headers), shows, explainTasks })
 }
 
 async function listErrors(ctx: RouteCall<'GET /http/errors/{stack}'>, deps: HttpRouteDeps): Promise<AccessLogReply> {

@@ -175,7 +175,14 @@ export const ACCESS_LOG_QUERY = z.object({
 
 export const HTTP_ROUTES = {
   /** Returns the settings, the routes with their traffic, and the certificates. */
-  'GET /http': { role: 'admin', reply: HttpStatus },
+  'GET /http': {
+    role: 'admin',
+    query: z.object({
+      /** The manager also connects to each task, and counts only those that accept among `HealthyTasks`. */
+      probe: z._default(FLAG, false),
+    }),
+    reply: HttpStatus,
+  },
   /** Starts the proxy on every node, or changes its settings. */
   'POST /http/enable': { role: 'admin', body: HttpEnableRequest },
   /** Checks settings, and returns them as `POST /http/enable` would store them. Changes nothing. */
