@@ -1,21 +1,9 @@
 /** Shows one line of a log. Its text is hostile, and only ever becomes text nodes. */
 import Anser from 'anser'
 import type { LogLineJson } from '../../../../src/shared/api-types/logs.ts'
-import { setParams } from '../../app/router.ts'
+import { href, setParams, useRoute } from '../../app/router.ts'
+import { parseLine } from './fields.ts'
 
-const MESSAGE_KEYS = ['msg', 'message', 'event']
-const LEVEL_KEYS = ['level', 'severity', 'lvl']
-/** The line's own time is shown instead. */
-const TIME_KEYS = ['time', 'ts', 'timestamp', '@timestamp']
-/** The levels of pino and bunyan. */
-const NUMBERED_LEVELS: Readonly<Record<string, string>> = {
-  10: 'trace',
-  20: 'debug',
-  30: 'info',
-  40: 'warn',
-  50: 'error',
-  60: 'fatal',
-}
 /** By the bits for red, green and blue. Black and white become the colour of the text. */
 const COLOURS = ['', 'red', 'green', 'yellow', 'blue', 'magenta', 'cyan', '']
 /** A longer line is shown as plain text, because it could have thousands of styles. */
@@ -36,15 +24,13 @@ interface TextProps {
   readonly mark: RegExp | undefined
 }
 
-export function LogLine({
-  line,
-  mark,
-  withService,
-}: {
-  line: LogLineJson
-  mark: TextProps['mark']
-  withService: boolean
-}) {
+interface LineStyle extends Pick<TextProps, 'mark'> {
+  readonly withService: boolean
+  /** A filter hides the lines between those that are shown. */
+  readonly isFiltered: boolean
+}
+
+export function LogLine({ line, mark, withService, isFiltered }: LineStyle & { readonly line: LogLineJson }) {
   const { Time, Service, Slot, Node, TaskID, Stream, Text } = line
   const task = Slot === 0 ? `@${Node}` : `.${Slot}`
   const hash = [...(withService ? Service : task)].reduce((sum, letter) => (sum * 7 + letter.charCodeAt(0)) % 9_973, 0)
@@ -61,31 +47,34 @@ export function LogLine({
         {`${Service}${task}`}
       </button>
       <span class="logs-text" title={Stream === 'stderr' ? 'Standard error' : undefined}>
-        {Text.length > MAX_STYLED_LENGTH ? Text : <Content text={Text} mark={mark} />}
+        {Text.length > MAX_STYLED_LENGTH ? Text : <Content text={Text} timeMs={Date.parse(Time)} mark={mark} />}
       </span>
+      {isFiltered && <AroundLink time={Time} />}
     </div>
   )
 }
 
-function Content({ text, mark }: TextProps) {
-  const fields = parseFields(text)
-  if (fields === undefined) return <Coloured text={text} mark={mark} />
-  const take = (keys: readonly string[]): string => {
-    const key = keys.find((each) => fields.has(each)) ?? ''
-    const value = fields.get(key) ?? ''
-    fields.delete(key)
-    return value
-  }
-  take(TIME_KEYS)
-  const given = take(LEVEL_KEYS)
-  const message = take(MESSAGE_KEYS)
-  const level = Object.hasOwn(NUMBERED_LEVELS, given) ? (NUMBERED_LEVELS[given] ?? '') : given
+/** Leaves the search, but keeps its marks. The browser's Back returns to it. */
+function AroundLink({ time }: { readonly time: string }) {
+  const { page, name, params } = useRoute()
+  const mark = params['regex'] ? '' : params['grep']
+  return (
+    <a class="logs-around" href={href(page, name, { ...params, grep: '', stream: '', at: time, mark })}>
+      Lines around
+    </a>
+  )
+}
+
+function Content({ text, timeMs, mark }: TextProps & { readonly timeMs: number }) {
+  const structured = parseLine(text, timeMs)
+  if (structured === undefined) return <Coloured text={text} mark={mark} />
+  const { level, message, fields } = structured
   const tone = /^(err|fatal|crit|panic)/i.test(level) ? 'logs-red' : /^warn/i.test(level) ? 'logs-warn' : 'muted'
   return (
     <>
       {level && <span class={`logs-level ${tone}`}>{level} </span>}
       <Coloured text={message} mark={mark} />
-      {[...fields].map(([key, value]) => (
+      {fields.map(([key, value]) => (
         <>
           <span class="muted"> {key}=</span>
           <Marked text={value} mark={mark} />
@@ -93,17 +82,6 @@ function Content({ text, mark }: TextProps) {
       ))}
     </>
   )
-}
-
-/** Returns the fields of a line that is a JSON object. */
-function parseFields(text: string): Map<string, string> | undefined {
-  if (!text.startsWith('{"')) return undefined
-  try {
-    const entries = Object.entries(JSON.parse(text) as Record<string, unknown>)
-    return new Map(entries.map(([key, value]) => [key, typeof value === 'string' ? value : JSON.stringify(value)]))
-  } catch {
-    return undefined
-  }
 }
 
 function Coloured({ text, mark }: TextProps) {

@@ -171,15 +171,14 @@ class LogFeed {
   }
 }
 
-/** @param atMs the time to show. Without it, the newest lines are shown, and followed unless `isPaused`. */
-export function useLogFeed(query: LogQuery, atMs: number | undefined, isPaused: boolean) {
-  const feed = useMemo(() => new LogFeed(query), [JSON.stringify(query), atMs])
+/** @param at the time to show, in the format of the lines. Without it, the newest lines are shown, and followed unless `isPaused`. */
+export function useLogFeed(query: LogQuery, at: string | undefined, isPaused: boolean) {
+  const feed = useMemo(() => new LogFeed(query), [JSON.stringify(query), at])
   useEffect(() => () => feed.stop(), [feed])
   useEffect(() => {
-    if (atMs !== undefined || isPaused) {
+    if (at !== undefined || isPaused) {
       // A pause keeps the lines that are shown.
-      if (feed.page.value.lines.length === 0)
-        void feed.showAround(atMs === undefined ? undefined : new Date(atMs).toJSON())
+      if (feed.page.value.lines.length === 0) void feed.showAround(at)
       return undefined
     }
     // A browser has few connections, and a hidden tab must not keep one.

@@ -1,6 +1,7 @@
 /**
  * Searches and follows logs. Its filters are parameters of the URL, so each view can be shared. With the parameter
- * `at`, in milliseconds since the epoch, it shows the lines around that moment.
+ * `at`, in milliseconds since the epoch or as the time of a line, it shows the lines around that moment. `mark` then
+ * highlights a text without hiding the other lines.
  */
 import type { ComponentChildren, VNode } from 'preact'
 import { useEffect, useLayoutEffect, useMemo, useRef, useState } from 'preact/hooks'
@@ -26,6 +27,12 @@ const END_PIXELS = 40
 const day = new Intl.DateTimeFormat('en-GB', { dateStyle: 'full' })
 const escapePattern = (text: string): string => text.replace(/[\\^$.*+?()[\]{}|]/g, '\\$&')
 
+/** Returns the time with nanoseconds, as lines have it, so that the two can be compared as texts. */
+function parseMoment(text: string): string | undefined {
+  if (/^\d{1,13}(\.\d+)?$/.test(text)) return new Date(Number(text)).toJSON().replace('Z', '000000Z')
+  return /^[\d-]{10}T[\d:]{8}\.\d{9}Z$/.test(text) && !Number.isNaN(Date.parse(text)) ? text : undefined
+}
+
 export interface LogViewerProps {
   /** Names of services. Without them and without `stack`, all services are shown. */
   readonly services?: readonly string[]
@@ -35,38 +42,39 @@ export interface LogViewerProps {
 }
 
 export function LogViewer({ services = [], stack = '', children }: LogViewerProps) {
-  const { grep = '', regex, task = '', stream, from = '', at } = useRoute().params
+  const { grep = '', regex, task = '', stream, from = '', at: moment = '', mark = '' } = useRoute().params
   const [isPaused, setPaused] = useState(false)
-  const atMs = at && /^\d{1,13}(\.\d+)?$/.test(at) ? Number(at) : undefined
+  const at = parseMoment(moment)
   const query: LogQuery = {
     service: services,
     stack: stack ? [stack] : [],
     task,
     grep: regex ? grep : escapePattern(grep),
     ignoreCase: true,
-    since: atMs === undefined ? from : '',
+    since: at === undefined ? from : '',
     ...((stream === 'stdout' || stream === 'stderr') && { stream }),
   }
-  const { feed, page } = useLogFeed(query, atMs, isPaused)
-  const isLive = atMs === undefined && !isPaused
+  const { feed, page } = useLogFeed(query, at, isPaused)
+  const isLive = at === undefined && !isPaused
   const pause = (): void => {
     feed.stop()
     setPaused(true)
   }
   const resume = (): void => {
-    setParams({ at: '' })
+    setParams({ at: '', mark: '' })
     setPaused(false)
   }
   return (
     <div class="logs column">
-      <Filters atMs={atMs} lines={page.lines}>
+      <Filters atMs={at === undefined ? undefined : Date.parse(at)} lines={page.lines}>
         {children}
       </Filters>
       <Notices page={page} />
       <LineList
         page={page}
-        atMs={atMs}
-        search={regex ? '' : grep}
+        at={at}
+        search={grep === '' ? mark : regex ? '' : grep}
+        isFiltered={grep !== '' || query.stream !== undefined}
         withService={services.length !== 1}
         onEarlier={() => (pause(), void feed.loadEarlier())}
         onLater={() => void feed.loadLater()}
@@ -139,7 +147,8 @@ function Filters({
 
 function TimeFilter({ atMs }: { atMs: number | undefined }) {
   const { from = '' } = useRoute().params
-  const choose = (value: string): void => setParams(value === 'at' ? { at: Date.now() } : { at: '', from: value })
+  const choose = (value: string): void =>
+    setParams(value === 'at' ? { at: Date.now() } : { at: '', mark: '', from: value })
   return (
     <>
       <Choice
@@ -215,17 +224,18 @@ function Notices({ page: { error, missing } }: { page: LogPage }) {
 
 interface ListProps {
   readonly page: LogPage
-  readonly atMs: number | undefined
+  readonly at: string | undefined
   readonly search: string
+  readonly isFiltered: boolean
   readonly withService: boolean
   onEarlier(): void
   onLater(): void
 }
 
-function LineList({ page, atMs, search, withService, onEarlier, onLater }: ListProps) {
+function LineList({ page, at, search, isFiltered, withService, onEarlier, onLater }: ListProps) {
   const { lines, isLoading, hasEarlier, hasLater, error } = page
-  const { list, onScroll } = useScrollPosition(lines, atMs)
-  const toRow = useRows(search, withService)
+  const { list, onScroll } = useScrollPosition(lines, at)
+  const toRow = useRows({ search, isFiltered, withService })
   const more = (title: string, load: () => void) => (
     <button type="button" class="button quiet small logs-more" disabled={isLoading} onClick={load}>
       {title}
@@ -243,7 +253,7 @@ function LineList({ page, atMs, search, withService, onEarlier, onLater }: ListP
       tabIndex={0}
     >
       {hasEarlier && more('Show earlier lines', onEarlier)}
-      {lines.flatMap((line, index) => [...createDividers(lines[index - 1], line, atMs), toRow(line)])}
+      {lines.flatMap((line, index) => [...createDividers(lines[index - 1], line, at), toRow(line)])}
       {hasLater && more('Show later lines', onLater)}
       {lines.length === 0 && isLoading && <p class="loading">Searching…</p>}
       {lines.length === 0 && !isLoading && !error && (
@@ -254,7 +264,7 @@ function LineList({ page, atMs, search, withService, onEarlier, onLater }: ListP
 }
 
 /** Returns the headings before a line: a new day, and the moment that the user has asked for. */
-function createDividers(before: LogLineJson | undefined, line: LogLineJson, atMs: number | undefined): VNode[] {
+function createDividers(before: LogLineJson | undefined, line: LogLineJson, at: string | undefined): VNode[] {
   const beforeMs = Date.parse(before?.Time ?? '') || 0
   const ms = Date.parse(line.Time)
   const isNewDay = new Date(beforeMs).toDateString() !== new Date(ms).toDateString()
@@ -266,10 +276,10 @@ function createDividers(before: LogLineJson | undefined, line: LogLineJson, atMs
           </div>,
         ]
       : []),
-    ...(atMs !== undefined && beforeMs < atMs && atMs <= ms
+    ...(at !== undefined && (before?.Time ?? '') < at && at <= line.Time
       ? [
           <div class="logs-divider logs-moment" key={`at ${line.Time}`}>
-            {formatTime(atMs)}
+            {formatTime(at)}
           </div>,
         ]
       : []),
@@ -277,21 +287,24 @@ function createDividers(before: LogLineJson | undefined, line: LogLineJson, atMs
 }
 
 /** Returns the same element for the same line, which Preact then does not render again. */
-function useRows(search: string, withService: boolean): (line: LogLineJson) => VNode {
+function useRows({
+  search,
+  ...style
+}: Pick<ListProps, 'search' | 'isFiltered' | 'withService'>): (line: LogLineJson) => VNode {
   return useMemo(() => {
     const rows = new WeakMap<LogLineJson, VNode>()
     const mark = search ? new RegExp(`(${escapePattern(search)})`, 'i') : undefined
     let count = 0
     return (line) => {
-      const row = rows.get(line) ?? <LogLine key={(count += 1)} line={line} mark={mark} withService={withService} />
+      const row = rows.get(line) ?? <LogLine key={(count += 1)} line={line} mark={mark} {...style} />
       rows.set(line, row)
       return row
     }
-  }, [search, withService])
+  }, [search, style.isFiltered, style.withService])
 }
 
 /** Starts at the chosen moment or at the end, and stays at the end until the user scrolls away. */
-function useScrollPosition(lines: LogPage['lines'], atMs: number | undefined) {
+function useScrollPosition(lines: LogPage['lines'], at: string | undefined) {
   const list = useRef<HTMLDivElement>(null)
   const width = useRef<number | undefined>(undefined)
   const place = useRef<'start' | 'end' | 'free'>('start')
@@ -299,9 +312,12 @@ function useScrollPosition(lines: LogPage['lines'], atMs: number | undefined) {
     const element = list.current
     if (lines.length === 0) place.current = 'start'
     if (element === null || lines.length === 0 || place.current === 'free') return
-    const moment = element.querySelector<HTMLElement>('.logs-moment')
+    // Hundreds of lines may have the same time.
+    const moment =
+      element.querySelector<HTMLElement>(`.logs-line:has(time[datetime="${at ?? ''}"]):has(mark)`) ??
+      element.querySelector<HTMLElement>('.logs-moment')
     element.scrollTop = moment ? moment.offsetTop - element.clientHeight / 2 : element.scrollHeight
-    place.current = atMs === undefined ? 'end' : 'free'
+    place.current = at === undefined ? 'end' : 'free'
   }, [lines])
   const onScroll = (): void => {
     const { scrollHeight = 0, scrollTop = 0, clientHeight = 0 } = list.current ?? {}
@@ -309,7 +325,7 @@ function useScrollPosition(lines: LogPage['lines'], atMs: number | undefined) {
     const isResized = width.current !== list.current?.clientWidth
     width.current = list.current?.clientWidth
     if (lines.length > 0 && !isResized)
-      place.current = atMs === undefined && scrollHeight - scrollTop - clientHeight < END_PIXELS ? 'end' : 'free'
+      place.current = at === undefined && scrollHeight - scrollTop - clientHeight < END_PIXELS ? 'end' : 'free'
   }
   return { list, onScroll }
 }
