@@ -138,6 +138,14 @@ async function chooseItems(
   return items
 }
 
+/** Replaced data is a volume, and is measured like one. The size in its point is from some time before the restore. */
+function withKeptSize(item: HistoryItem, volumes: readonly Volume[]): HistoryItem {
+  const { entry, point } = item
+  if (entry.Kind !== 'replaced') return item
+  const kept = volumes.find(({ name, nodeId }) => name === entry.KeptAs && nodeId === point?.nodeId)
+  return { ...item, entry: { ...entry, Size: kept?.sizeBytes ?? -1 } }
+}
+
 /**
  * Reads the volumes, restore points and backups that the user may see. The result includes at least all entries for
  * `references`, and all removed volumes.
@@ -159,9 +167,9 @@ export async function readCatalog(
   const responses = onlyBackups
     ? []
     : await peers.askAll('points.list', { names }, { signal, timeoutMs: LIST_TIMEOUT_MS })
-  const points = responses.flatMap((response) =>
-    (response.reply ?? []).flatMap((text) => decodePoint(text, response) ?? []),
-  )
+  const points = responses
+    .flatMap((response) => (response.reply ?? []).flatMap((text) => decodePoint(text, response) ?? []))
+    .map((item) => withKeptSize(item, volumes))
   const isVisible = ({ labels }: Volume): boolean => deployer === undefined || mayDeploy(deployer, ownerOf(labels))
   return {
     volumes: volumes.filter(isVisible),

@@ -152,6 +152,10 @@ function toSelections({ service, stack, node, volume }: HistoryQuery['about']): 
  */
 const RECURRING: readonly HistoryEvent['Kind'][] = ['failure', 'exit', 'wait', 'move', 'backup', 'certificate']
 
+/** Each change of a spec, and each restore of a volume, has other results, although its sentence is the same. */
+const isUnique = ({ Changes, Kind, Level }: HistoryEvent): boolean =>
+  Changes !== undefined || (Kind === 'volume' && Level !== 'error')
+
 function fold(records: readonly HistoryRecord[]): readonly HistoryEntry[] {
   const entries: HistoryEntry[] = []
   /** By subject and fold key: the index of the entry that takes repetitions. */
@@ -164,7 +168,7 @@ function fold(records: readonly HistoryRecord[]): readonly HistoryEntry[] {
     const index = open.get(subject)?.get(key) ?? -1
     const entry = entries[index]
     const nodes = stored.Node === undefined ? [] : [stored.Node]
-    const mayFold = RECURRING.includes(stored.Kind) || (lastOfSubject.get(subject) === index && !stored.Changes)
+    const mayFold = RECURRING.includes(stored.Kind) || (lastOfSubject.get(subject) === index && !isUnique(stored))
     if (entry !== undefined && mayFold && atMs - Date.parse(entry.LastTime) <= MAX_PAUSE_MS) {
       const first = !entry.Logs && stored.Logs ? { ...entry, ...stored } : entry
       const Nodes = entry.Nodes.length < MAX_NODES ? [...new Set([...entry.Nodes, ...nodes])] : entry.Nodes

@@ -84,6 +84,13 @@ test('folding keeps the order of states, so the last entry of a node is true', a
   assert.equal(await read(), '1 down, 1 back, 1 down')
 })
 
+test('each restore of a volume is an entry of its own, and its repeated failures are one', async (t) => {
+  const restored: HistoryEvent = { Kind: 'volume', Level: 'warning', Text: 'restored', Volume: 'db' }
+  const failed: HistoryEvent = { ...restored, Level: 'error', Text: 'failed' }
+  const read = await record(t, [restored, restored, failed, failed])
+  assert.equal(await read(), '1 restored, 1 restored, 2 failed')
+})
+
 test('the history is selected by service, stack, node, level and the stacks that a user may see', async (t) => {
   const read = await record(t, [DEPLOY, failure('a'), failure('b', 'w2'), node('down')])
   assert.equal(await read({ about: { service: 'web', stack: 'shop' } }), '1 deployed, 2 failed: log of a')
