@@ -7,6 +7,7 @@
 import { ALLOW_STALE_HEADER } from '../../src/shared/api-types/dashboard.ts'
 import type { AnyRequest, DownloadRoute, Lines, Replies, RequestArgument } from '../../src/shared/api-types/calls.ts'
 import { fillRoute, type RouteName } from '../../src/shared/api-types/route-names.ts'
+import { withoutRpcPrefix } from '../../src/shared/causes/foreign-texts.ts'
 import { endSession, readToken } from './login/session.ts'
 
 const PREFIX = '/v1.55'
@@ -16,7 +17,7 @@ export class ApiError extends Error {
   readonly status: number
 
   constructor(status: number, message: string) {
-    super(message)
+    super(withoutRpcPrefix(message))
     this.status = status
   }
 }

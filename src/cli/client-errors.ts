@@ -14,7 +14,7 @@ import {
 } from '../shared/base/errors.ts'
 import type { ErrorClass } from '../shared/base/errors.ts'
 import { toPlainText } from '../shared/base/safe-text.ts'
-import { translateEngineError } from '../shared/causes/foreign-texts.ts'
+import { translateEngineError, withoutRpcPrefix } from '../shared/causes/foreign-texts.ts'
 import type { EngineEndpoint } from './endpoint.ts'
 import { VERSION } from './version.ts'
 
@@ -64,9 +64,6 @@ export function toConnectionError(error: unknown, endpoint: EngineEndpoint): Err
   return unavailable('no-engine', `Cannot connect to the engine at ${url}. ${advice}`, cause)
 }
 
-/** The API has this for programs that expect dockerd's texts. It tells people nothing. */
-const RPC_PREFIX = /rpc error: code = \w+ desc = /g
-
 export async function readError(response: IncomingMessage): Promise<EssaimError> {
   const status = response.statusCode ?? 500
   let message = (await readText(response).catch(() => '')).trim()
@@ -75,7 +72,7 @@ export async function readError(response: IncomingMessage): Promise<EssaimError>
   } catch {
     // The body is not JSON, for example a proxy's error page. Use its text as the message.
   }
-  const reason = message.replaceAll(RPC_PREFIX, '') + advise(message, response.headers)
+  const reason = withoutRpcPrefix(message) + advise(message, response.headers)
   const dockerCode = translateEngineError(message) ?? ''
   return new EssaimError({
     class: CLASS_OF_STATUS[status] ?? 'internal',

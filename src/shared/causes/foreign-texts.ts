@@ -136,3 +136,6 @@ export function mentionsReadOnlyFile(output: string, names: readonly string[]): 
   const isRefused = (line: string): boolean => /read-only file system|resource busy|\b(EROFS|EBUSY)\b/i.test(line)
   return output.split('\n').some((line) => isRefused(line) && names.some((name) => line.includes(name)))
 }
+
+/** The API has this prefix for programs that expect dockerd's texts. It tells people nothing. */
+export const withoutRpcPrefix = (message: string): string => message.replaceAll(/rpc error: code = \w+ desc = /g, '')
