@@ -60,13 +60,15 @@ export function volumeHandlers({ store, wholeStore = store, clock, random, repli
   const describe = (view: ReadView, volume: Volume): VolumeDetails => {
     const site = { part: 'description of volumes', object: { type: 'volume', id: volume.id } } as const
     const status = 'unknown, because of a bug in Essaim'
-    const details = store.faults.attemptOnce(site, () => toDetails(view, volume))
+    const details = store.faults.attemptOnce(site, () => wholeStore.view((whole) => toDetails(view, volume, whole)))
     return details ?? { ...VolumeDetails.create({ status, inUse: true, mustMove: true }), volume }
   }
   return {
     async listVolumes(request: ListRequest): Promise<VolumeList> {
       const filters = new ListFilters(request, FILTER_KEYS)
-      return store.view((view) => ({ volumes: listVolumes(view, filters).map(withSafety(view)) }))
+      return store.view((view) => ({
+        volumes: wholeStore.view((whole) => listVolumes(view, filters, whole)).map(withSafety(view)),
+      }))
     },
 
     async getVolume({ reference }: GetRequest): Promise<VolumeDetails> {
@@ -95,7 +97,7 @@ export function volumeHandlers({ store, wholeStore = store, clock, random, repli
   }
 }
 
-function listVolumes(view: ReadView, filters: ListFilters): readonly VolumeDetails[] {
+function listVolumes(view: ReadView, filters: ListFilters, whole: ReadView): readonly VolumeDetails[] {
   const nodeIds = filters.values('node').map((reference) => find(view, 'node', reference).id)
   const names = filters.values('name')
   const volumes =
@@ -108,20 +110,24 @@ function listVolumes(view: ReadView, filters: ListFilters): readonly VolumeDetai
   return volumes
     .filter(({ name }) => names.length === 0 || names.some((part) => name.includes(part)))
     .filter(({ labels, driver }) => filters.labels('label', labels) && filters.matches('driver', driver?.name ?? ''))
-    .map((volume) => toDetails(view, volume))
+    .map((volume) => toDetails(view, volume, whole))
     .filter(({ inUse }) => dangling.length === 0 || dangling.includes(!inUse))
 }
 
-export function toDetails(view: ReadView, volume: Volume): VolumeDetails {
-  const users = servicesUsing(view, volume).flatMap(({ spec }) => {
-    const name = spec?.annotations?.name ?? ''
-    return slotsClaiming(volume, name).map((slot) => (slot === 0 ? name : `${name}.${slot}`))
-  })
+/** @param whole all objects. In a viewer's `view`, services have no mounts, so none would seem to use the volume. */
+export function toDetails(view: ReadView, volume: Volume, whole = view): VolumeDetails {
+  const services = servicesUsing(whole, volume)
+  const users = services
+    .filter(({ id }) => view.get('service', id))
+    .flatMap(({ spec }) => {
+      const name = spec?.annotations?.name ?? ''
+      return slotsClaiming(volume, name).map((slot) => (slot === 0 ? name : `${name}.${slot}`))
+    })
   return {
     volume,
     status: formatStatus(view, volume),
     users,
-    inUse: users.length > 0 || volume.needed || volume.hasContainers || volume.operation !== undefined,
+    inUse: services.length > 0 || volume.needed || volume.hasContainers || volume.operation !== undefined,
     backup: '',
     lagsMs: {},
     mustMove: needsMove(view, volume),
