@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
 import type { Page } from 'playwright-core'
-import { shell } from '../kit/backup-cluster.ts'
+import { inTask, shell } from '../kit/backup-cluster.ts'
 import { findViolations, LocalDashboard, TestBrowser } from '../kit/browser.ts'
 import { TestCluster, type TestHost } from '../kit/cluster.ts'
 
@@ -107,4 +107,48 @@ test('the settings page names the services of each network, image and secret, an
   await submit('Remove')
   await findRow('spare').waitFor({ state: 'detached' })
   assert.equal(await m1.docker('secret', 'ls', '--format', '{{.Name}}'), 'used')
+})
+
+test('the settings page creates a secret from a text and a config from a file, byte for byte', async () => {
+  await show('tab=secrets')
+  await page.getByRole('button', { name: 'Create a secret' }).click()
+  await submit('Create', { Name: 'token', Content: 'pä$$w0rd #1\nline' })
+  await findRow('token').waitFor()
+  await page.getByRole('button', { name: 'Create a config' }).click()
+  const buffer = Buffer.from([0, 255, 13, 10, 128])
+  await page.getByLabel('Or a file').setInputFiles({ name: 'site.bin', mimeType: 'text/plain', buffer })
+  await page.getByText('essaim config create NAME site.bin').waitFor()
+  await submit('Create', { Name: 'site' })
+  await findRow('site').waitFor()
+  assert.equal(
+    await m1.docker('config', 'inspect', '-f', '{{json .Spec.Data}}', 'site'),
+    `"${buffer.toString('base64')}"`,
+  )
+  await shell(m1, 'docker service create -dq --name reader --secret token --stop-grace-period 0s app:1')
+  assert.equal(await inTask(m1, 'reader', 'cat /run/secrets/token'), 'pä$$w0rd #1\nline')
+})
+
+test("a refusal is shown without the prefix that Docker's clients expect", async () => {
+  await show('tab=secrets&action=create-secret')
+  await submit('Create', { Name: 'no spaces', Content: 'x' })
+  const refusal = await page.getByRole('dialog').getByRole('alert').innerText()
+  assert.match(refusal, /name/i)
+  assert.doesNotMatch(refusal, /rpc error|InvalidArgument/i)
+  await page.getByRole('button', { name: 'Cancel' }).click()
+})
+
+test('the settings page creates a network, and removes it unless a service uses it', async () => {
+  await show('tab=networks')
+  await page.getByRole('button', { name: 'Create a network' }).click()
+  await page.getByLabel('Internal').check()
+  await page.getByLabel('Encrypt').check()
+  await page.getByText('essaim network create --driver overlay --opt encrypted --internal NAME').waitFor()
+  await submit('Create', { Name: 'back', Subnet: '10.77.0.0/24' })
+  await findRow('10.77.0.0/24').getByText('overlay, internal, encrypted').waitFor()
+  assert.equal(await findRow('inner').getByRole('button').count(), 0)
+  await findRow('back').getByRole('button', { name: 'Remove' }).click()
+  await page.getByText('essaim network rm back').waitFor()
+  await submit('Remove')
+  await findRow('back').waitFor({ state: 'detached' })
+  assert.doesNotMatch(await m1.docker('network', 'ls'), /back/)
 })

@@ -3,13 +3,15 @@ import { useEffect, useState } from 'preact/hooks'
 import type { UserRole } from '../../../src/shared/api-types/users.ts'
 import { useNodes, useServices, useTasks, useVolumes } from '../data/cluster.ts'
 import { useLive } from '../data/live.ts'
-import { hasRole, useMay, useUser } from '../data/user.ts'
+import { hasRoleIn, useMay, useUser } from '../data/user.ts'
 import { Icon, useModal } from '../ui/index.ts'
 import { navigate } from './router.ts'
 import { listEntries, search, type Entry } from './search.ts'
 
 type Named = readonly {
   readonly Name?: string
+  /** Only the networks of the cluster are listed, and not those of one node. */
+  readonly Scope?: string
   readonly Spec?: { readonly Name?: string }
   readonly RepoTags?: readonly string[] | null
 }[]
@@ -19,7 +21,9 @@ function useNames(
   role: UserRole,
 ): readonly string[] {
   const objects: Named = useLive(useMay(role) ? route : undefined).data ?? []
-  return objects.flatMap(({ Name, Spec, RepoTags }) => Name ?? Spec?.Name ?? RepoTags ?? [])
+  return objects
+    .filter(({ Scope }) => Scope !== 'local')
+    .flatMap(({ Name, Spec, RepoTags }) => Name ?? Spec?.Name ?? RepoTags ?? [])
 }
 
 function useResults(query: string): readonly Entry[] {
@@ -39,7 +43,7 @@ function useResults(query: string): readonly Entry[] {
     },
   })
   return search(
-    entries.filter(({ role = 'viewer' }) => hasRole(user, role)),
+    entries.filter(({ role = 'viewer', stack }) => hasRoleIn(user, role, stack)),
     query,
   )
 }

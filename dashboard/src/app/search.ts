@@ -3,7 +3,17 @@ import type { Node } from '../../../src/shared/api-types/cluster.ts'
 import type { Service, Task } from '../../../src/shared/api-types/swarm.ts'
 import type { UserRole } from '../../../src/shared/api-types/users.ts'
 import type { SwarmVolume } from '../../../src/shared/api-types/volumes.ts'
+import { ownerOf } from '../../../src/shared/base/stack-labels.ts'
 import { compareNames, hasEnded, nodeNameOf, serviceNameOf, serviceStackOf, type IconName } from '../ui/index.ts'
+import {
+  GENERAL_ACTIONS,
+  LISTED_KINDS,
+  NODE_ACTIONS,
+  SERVICE_ACTIONS,
+  STACK_ACTIONS,
+  VOLUME_ACTIONS,
+} from './actions.ts'
+import type { Action } from './actions.ts'
 import { PAGES } from './pages.ts'
 import { href } from './router.ts'
 
@@ -18,6 +28,12 @@ export interface Entry {
   readonly icon: IconName
   readonly url: string
   readonly role?: UserRole
+  /** The stack in which the user needs the role. */
+  readonly stack?: string | undefined
+  /** The name of its object. */
+  readonly name?: string
+  /** Further words that find it. */
+  readonly keywords?: string
   /** A word that begins an id finds its object, too. */
   readonly id?: string
 }
@@ -28,73 +44,91 @@ export interface Searched {
   readonly nodes: readonly Node[]
   readonly volumes: readonly SwarmVolume[]
   /** The names of the objects that have no page of their own. */
-  readonly listed: Readonly<Record<keyof typeof LISTED, readonly string[]>>
+  readonly listed: Readonly<Record<keyof typeof LISTED_KINDS, readonly string[]>>
 }
 
-/** The actions of the objects of each page: their title, their parameters, and who may use them. */
-const ACTIONS = {
-  services: [
-    ['Logs of', { tab: 'logs' }, 'viewer'],
-    ['Scale', { action: 'scale' }, 'deployer'],
-    ['Restart', { action: 'restart' }, 'deployer'],
-    ['Change the image of', { action: 'image' }, 'deployer'],
-    ['Change the memory and CPU limits of', { action: 'resources' }, 'deployer'],
-    ['Roll back', { action: 'rollback' }, 'deployer'],
-    ['Open a shell in', { action: 'shell' }, 'deployer'],
-  ],
-  stacks: [
-    ['Deploy', { tab: 'deploy' }, 'deployer'],
-    ['Roll back', { tab: 'releases', action: 'rollback' }, 'deployer'],
-  ],
-  nodes: [
-    ['Drain', { action: 'drain' }, 'admin'],
-    ['Preview a failure of', { tab: 'failure' }, 'admin'],
-  ],
-  volumes: [
-    ['Move', { action: 'move' }, 'admin'],
-    ['Back up', { action: 'backup' }, 'deployer'],
-    ['Restore', { action: 'restore' }, 'deployer'],
-  ],
-} as const
-
-/** The actions that belong to no object. */
-const GENERAL = (
-  [
-    ['Deploy a stack', 'plus', href('stacks', '', { tab: 'deploy' }), 'deployer'],
-    ['Add a node', 'plus', href('settings', '', { tab: 'nodes' }), 'admin'],
-    ['Add a user', 'plus', href('settings', '', { action: 'add' }), 'admin'],
-    ['Set up alerts', 'settings', href('settings', '', { tab: 'alerts' }), 'admin'],
-    ['Set up backups', 'settings', href('settings', '', { tab: 'backups' }), 'admin'],
-    ['See sessions and login links', 'settings', href('settings'), 'viewer'],
-    ['Read the audit log', 'history', href('history', '', { tab: 'audit' }), 'admin'],
-    ['Trace a URL', 'routes', href('routes'), 'deployer'],
-  ] as const
-).map(([title, icon, url, role]): Entry => ({ title, kind: 'Action', icon, url, role }))
-
-/** The tab of the settings that lists each kind of object. */
-const LISTED = {
-  Network: 'networks',
-  Image: 'images',
-  Secret: 'secrets',
-  Config: 'secrets',
-  'Alert target': 'alerts',
-  User: '',
-} as const
+const GENERAL = Object.entries(GENERAL_ACTIONS).flatMap(([page, actions]) =>
+  actions.map(({ params, ...action }): Entry => ({
+    ...action,
+    kind: 'Action',
+    icon: page as IconName,
+    url: href(page, '', params),
+  })),
+)
 
 const listDomains = ({ Spec }: Service): readonly string[] =>
   Object.values(Spec.Labels ?? {}).flatMap((rule) =>
     [...rule.matchAll(/Host\(`([^`]+)`/g)].map(([, domain = '']) => domain),
   )
 
-function toEntries(page: keyof typeof ACTIONS, kind: string, title: string, name = title, id = name): Entry[] {
-  const actions = ACTIONS[page].map(([verb, params, role]): Entry => ({
-    title: `${verb} ${title}`,
+/** Returns the entry of an object, followed by those of its actions. */
+function withActions<Subject>(
+  entry: Entry,
+  subject: Subject,
+  actions: readonly Action<Subject>[],
+  toUrl: (params: Action<Subject>['params']) => string,
+): readonly Entry[] {
+  const { title: name, stack } = entry
+  const offered = actions
+    .filter(({ appliesTo }) => appliesTo?.(subject) ?? true)
+    .map(({ title, params, role, keywords = '' }): Entry => {
+      const url = toUrl(params)
+      return {
+        title: `${title} ${name}`,
+        kind: 'Action',
+        icon: 'arrow',
+        url,
+        role,
+        keywords: `${keywords} ${entry.kind}`,
+        name,
+        stack,
+      }
+    })
+  return [{ ...entry, name }, ...offered]
+}
+
+function listService(service: Service): readonly Entry[] {
+  const title = serviceNameOf(service)
+  const stack = ownerOf(service.Spec.Labels ?? undefined)
+  const entry: Entry = { title, kind: 'Service', icon: 'services', url: href('services', title), id: service.ID, stack }
+  return withActions(entry, service, SERVICE_ACTIONS, (params) => href('services', title, params))
+}
+
+function listStack(stack: string): readonly Entry[] {
+  const entry: Entry = { title: stack, kind: 'Stack', icon: 'stacks', url: href('stacks', stack), stack }
+  const logs: Entry = {
+    title: `Logs of ${stack}`,
     kind: 'Action',
     icon: 'arrow',
-    url: href(page, name, params),
-    role,
-  }))
-  return [{ title, kind, icon: page, url: href(page, name), id }, ...actions]
+    url: href('logs', '', { stack }),
+    name: stack,
+  }
+  return [...withActions(entry, stack, STACK_ACTIONS, (params) => href('stacks', stack, params)), logs]
+}
+
+function listNode(node: Node): readonly Entry[] {
+  const { ID: id } = node
+  const entry: Entry = { title: nodeNameOf(node), kind: 'Node', icon: 'nodes', url: href('nodes', id), id }
+  return withActions(entry, node, NODE_ACTIONS, (params) => href('nodes', id, params))
+}
+
+function listVolume(volume: SwarmVolume): readonly Entry[] {
+  const { ID: id, Name: title, Node: node, Labels } = volume
+  const entry: Entry = {
+    title,
+    kind: `Volume on ${node}`,
+    icon: 'volumes',
+    url: href('volumes', id),
+    id,
+    stack: ownerOf(Labels),
+  }
+  return withActions(entry, volume, VOLUME_ACTIONS, (params) => href('volumes', id, params))
+}
+
+function listSettings(kind: keyof typeof LISTED_KINDS, title: string): readonly Entry[] {
+  const { tab, actions } = LISTED_KINDS[kind]
+  const entry: Entry = { title, kind, icon: 'settings', url: href('settings', '', { tab }) }
+  return withActions(entry, title, actions, (params) => href('settings', '', { tab, ...params, target: title }))
 }
 
 /** A task has no page, so its entry links to its service's page. */
@@ -119,35 +153,34 @@ export function listEntries(searched: Searched): readonly Entry[] {
   return [
     ...PAGES.map(({ page, title, icon }) => ({ title, kind: 'Page', icon, url: href(page) })),
     ...GENERAL,
-    ...services.flatMap((service) => toEntries('services', 'Service', serviceNameOf(service), undefined, service.ID)),
+    ...services.flatMap(listService),
     ...listTasks(searched),
-    ...[...stacks].flatMap((stack) => toEntries('stacks', 'Stack', stack)),
-    ...nodes.flatMap((node) => toEntries('nodes', 'Node', nodeNameOf(node), node.ID)),
-    ...volumes.flatMap(({ ID, Name, Node }) => toEntries('volumes', `Volume on ${Node}`, Name, ID)),
+    ...[...stacks].flatMap(listStack),
+    ...nodes.flatMap(listNode),
+    ...volumes.flatMap(listVolume),
     ...[...new Set(services.flatMap(listDomains))].map((title): Entry => ({
       title,
       kind: 'Domain',
       icon: 'routes',
       url: href('routes', '', { url: title }),
     })),
-    ...Object.entries(LISTED).flatMap(([kind, tab]) =>
-      listed[kind as keyof typeof LISTED].map((title): Entry => ({
-        title,
-        kind,
-        icon: 'settings',
-        url: href('settings', '', { tab }),
-      })),
+    ...Object.entries(listed).flatMap(([kind, names]) =>
+      names.flatMap((name) => listSettings(kind as keyof typeof LISTED_KINDS, name)),
     ),
   ]
 }
 
-/** Returns the entries that contain all words of the query. Objects come before their actions, and tasks last. */
+/**
+ * Returns the entries that contain all words of the query. Objects come before actions, and tasks last. Among each of
+ * these, an object whose whole name was typed comes first: "stop shop" means the stack, and not `shop_web`.
+ */
 export function search(entries: readonly Entry[], query: string): readonly Entry[] {
   const words = query.toLowerCase().split(/\s+/).filter(Boolean)
   const [first] = words
   if (first === undefined) return entries.filter(isGeneral)
-  const rank = ({ title, kind }: Entry): number =>
-    (kind === 'Action' ? 4 : kind.startsWith('Task') ? 8 : 0) +
+  const rank = ({ title, kind, name = '' }: Entry): number =>
+    (kind === 'Action' ? 8 : kind.startsWith('Task') ? 16 : 0) +
+    (words.includes(name.toLowerCase()) ? 0 : 4) +
     (title.toLowerCase().includes(first) ? 0 : 2) +
     (title.toLowerCase().startsWith(first) ? 0 : 1)
   const inLogs: Entry = {
@@ -168,7 +201,7 @@ export function search(entries: readonly Entry[], query: string): readonly Entry
     .concat(inLogs)
 }
 
-const matches = ({ title, kind, id = '' }: Entry, word: string): boolean =>
-  `${title} ${kind}`.toLowerCase().includes(word) || (word.length >= MIN_ID_LENGTH && id.startsWith(word))
+const matches = ({ title, kind, keywords = '', id = '' }: Entry, word: string): boolean =>
+  `${title} ${kind} ${keywords}`.toLowerCase().includes(word) || (word.length >= MIN_ID_LENGTH && id.startsWith(word))
 
 const isGeneral = (entry: Entry): boolean => entry.kind === 'Page' || GENERAL.includes(entry)

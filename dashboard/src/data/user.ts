@@ -13,14 +13,22 @@ export const hasRole = (user: UserSpecJson | undefined, role: UserRole): boolean
 /** The stack that the page is about. A deployer may be only a viewer there. */
 export const PageStack = createContext<string | undefined>(undefined)
 
-/** Returns true if the user has this role or a higher one, in the given stack or else in the page's stack. */
-export function useMay(role: UserRole, stack?: string): boolean {
-  const user = useUser()
-  const ofPage = useContext(PageStack)
-  const name = stack ?? ofPage
-  const onlyViews = user?.Role === 'deployer' && name !== undefined && user.Grants?.Stacks?.includes(name) !== true
+export function hasRoleIn(user: UserSpecJson | undefined, role: UserRole, stack: string | undefined): boolean {
+  const onlyViews = user?.Role === 'deployer' && stack !== undefined && user.Grants?.Stacks?.includes(stack) !== true
   return onlyViews ? role === 'viewer' : hasRole(user, role)
 }
+
+/** Returns true if the user has this role or a higher one, in the given stack or else in the page's stack. */
+export function useMay(role: UserRole, stack?: string): boolean {
+  const ofPage = useContext(PageStack)
+  return hasRoleIn(useUser(), role, stack ?? ofPage)
+}
+
+/**
+ * Returns the words that limit a sentence about absent objects to those that the user may see, or '' for an admin. The
+ * API leaves out the others without a trace.
+ */
+export const useVisibleOnly = (): string => (hasRole(useUser(), 'admin') ? '' : ' that you may see')
 
 /**
  * Returns the stack whose deployers may open a shell on this page. For a preview, that is the stack of its repository.

@@ -46,14 +46,21 @@ function sortRows<Row>(rows: readonly Row[], sortBy: Column<Row>['sortBy'], sign
   })
 }
 
-/** Shows rows. While the pointer is on them, they keep their order, and new ones come last. */
+/** Returns the rows with the known ones in their earlier order. A new row stays at its place among them. */
+function keepOrder<Row>(rows: readonly Row[], findEarlierIndex: (row: Row) => number | undefined): readonly Row[] {
+  const isKnown = (row: Row): boolean => findEarlierIndex(row) !== undefined
+  const known = sortRows(rows.filter(isKnown), (row) => findEarlierIndex(row) ?? 0).values()
+  return rows.map((row) => (isKnown(row) ? (known.next().value ?? row) : row))
+}
+
+/** Shows rows. While the pointer is on them, they do not swap places. */
 export function Table<Row>({ label, columns, rows, rowKey, firstRows = PAGE_ROWS, empty }: TableProps<Row>) {
   const [order, setOrder] = useState<Order>()
   const [held, setHeld] = useState<ReadonlyMap<string, number>>()
   const [limit, setLimit] = useState(firstRows)
   if (rows.length === 0 && empty !== undefined) return <>{empty}</>
   const sorted = sortRows(rows, columns.find(({ title }) => title === order?.title)?.sortBy, order?.sign)
-  const shown = sortRows(sorted, held && ((row) => held.get(rowKey(row)) ?? held.size)).slice(0, limit)
+  const shown = keepOrder(sorted, (row) => held?.get(rowKey(row))).slice(0, limit)
   const hold = (): void => setHeld(new Map(sorted.map((row, index) => [rowKey(row), index])))
   return (
     <div class="table" role="group" aria-label={label} tabIndex={0}>

@@ -71,6 +71,7 @@ export interface DockerReplies {
   'POST /networks/create': { readonly Id: string; readonly Warning?: string }
   'POST /networks/prune': { readonly NetworksDeleted: readonly string[] | null }
   'GET /networks/{id}': NetworkResource
+  'DELETE /networks/{id}': undefined
 
   'GET /plugins': Plugin[]
   'GET /plugins/privileges': PluginPrivilege[] | null

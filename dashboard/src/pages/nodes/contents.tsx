@@ -7,6 +7,7 @@ import { formatBytes } from '../../../../src/shared/base/units.ts'
 import { href } from '../../app/router.ts'
 import { useServices, useStatus, useTasks, useVolumes } from '../../data/cluster.ts'
 import { useLive } from '../../data/live.ts'
+import { useVisibleOnly } from '../../data/user.ts'
 import {
   Ago,
   compareNames,
@@ -18,6 +19,7 @@ import {
   formatSentence,
   hasEnded,
   Loaded,
+  Name,
   Notice,
   Section,
   serviceNameOf,
@@ -25,6 +27,7 @@ import {
   Table,
   type Column,
 } from '../../ui/index.ts'
+import { Users } from '../volumes/users.tsx'
 import { MajorityWarning, useForecast } from './forecast.tsx'
 
 interface Row {
@@ -50,7 +53,7 @@ const TASK_COLUMNS: readonly Column<Row>[] = [
   {
     title: 'Task',
     sortBy: ({ name }) => name,
-    cell: ({ name, service }) => <a href={href('services', service)}>{name}</a>,
+    cell: ({ name, service }) => <Name name={name} url={href('services', service)} />,
   },
   { title: 'State', cell: showState },
   { title: 'Last change', wideOnly: true, cell: ({ task }) => <Ago at={task.Status.Timestamp} /> },
@@ -76,8 +79,8 @@ const TASK_COLUMNS: readonly Column<Row>[] = [
 ]
 
 const VOLUME_COLUMNS: readonly Column<SwarmVolume>[] = [
-  { title: 'Volume', cell: ({ ID, Name }) => <a href={href('volumes', ID)}>{Name}</a> },
-  { title: 'Used by', cell: ({ Users }) => formatList(Users) || 'No service' },
+  { title: 'Volume', cell: (row) => <Name name={row.Name} url={href('volumes', row.ID)} /> },
+  { title: 'Used by', cell: (volume) => <Users volume={volume} /> },
   {
     title: 'State',
     wideOnly: true,
@@ -111,7 +114,9 @@ export function NodeTasks({ node }: { readonly node: Node }) {
       .map(toRow)
       .sort((a, b) => compareNames(a.name, b.name))
   const empty = (
-    <Empty title="No tasks run here">An active node gets tasks when services start, grow or are updated.</Empty>
+    <Empty title={`No tasks${useVisibleOnly()} run here`}>
+      An active node gets tasks when services start, grow or are updated.
+    </Empty>
   )
   return (
     <>
@@ -178,10 +183,10 @@ export function DrainProgress({ node }: { readonly node: Node }) {
         {dependents.map(({ Kind, Text }) => (
           <p key={Kind}>{formatSentence(Text)}</p>
         ))}
-        {[...leaving, ...stuck].map(({ ID, Name, Status, Unmovable, Users }) => (
-          <p key={ID}>
-            Volume {Name}: {Status || 'its move is starting'}.{' '}
-            {Unmovable && `Down until the node is active again: ${formatList(Users)}.`}
+        {[...leaving, ...stuck].map((volume) => (
+          <p key={volume.ID}>
+            Volume {volume.Name}: {volume.Status || 'its move is starting'}.{' '}
+            {volume.Unmovable && `Down until the node is active again: ${formatList(volume.Users)}.`}
           </p>
         ))}
       </Notice>

@@ -15,6 +15,7 @@ import {
   formatList,
   formatSentence,
   Loaded,
+  Name,
   nodeNameOf,
   Notice,
   State,
@@ -56,9 +57,9 @@ const TASK_COLUMNS: readonly Column<TaskForecast>[] = [
 const VOLUME_COLUMNS: readonly Column<VolumeForecast>[] = [
   {
     title: 'Volume',
-    cell: ({ Name, Size }) => (
+    cell: ({ Name: name, Size }) => (
       <>
-        {Name} {Size >= 0 && <span class="muted">{formatBytes(Size)}</span>}
+        <Name name={name} /> {Size >= 0 && <span class="muted">{formatBytes(Size)}</span>}
       </>
     ),
   },

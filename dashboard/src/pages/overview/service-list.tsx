@@ -2,7 +2,7 @@ import type { Service } from '../../../../src/shared/api-types/swarm.ts'
 import { formatBuiltImage } from '../../../../src/shared/releases/built-images.ts'
 import { href } from '../../app/router.ts'
 import { useServices, useStatus, useUsage } from '../../data/cluster.ts'
-import { useMay } from '../../data/user.ts'
+import { useMay, useVisibleOnly } from '../../data/user.ts'
 import { createUsageColumns, useShapes } from '../../plots/sparkline.tsx'
 import {
   compareNames,
@@ -62,7 +62,11 @@ export function ServiceList({ stack }: { readonly stack?: string }) {
     </a>
   )
   const empty = (
-    <Empty title="No services yet" action={deploy} command="essaim stack deploy -c compose.yml shop">
+    <Empty
+      title={`No services${useVisibleOnly() || ' yet'}`}
+      action={deploy}
+      command="essaim stack deploy -c compose.yml shop"
+    >
       Services come from a Compose file, which is deployed as a stack.
     </Empty>
   )

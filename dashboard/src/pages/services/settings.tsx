@@ -1,6 +1,7 @@
 /** The main settings of a service. The values of variables are never shown: somebody may be looking at the screen. */
 import type { Service } from '../../../../src/shared/api-types/swarm.ts'
 import { formatBytes } from '../../../../src/shared/base/units.ts'
+import { useMay } from '../../data/user.ts'
 import {
   ActionButton,
   Command,
@@ -56,6 +57,7 @@ export function Settings({ service }: { readonly service: Service }) {
   return (
     <Section title="Settings" actions={change}>
       <Facts facts={facts} />
+      {!useMay('deployer') && <p class="muted">Only the stack's deployers see its mounts, secrets and configs.</p>}
       <p class="muted">This command shows all settings:</p>
       <Command command={['essaim', 'service', 'inspect', '--pretty', serviceNameOf(service)]} />
     </Section>

@@ -5,7 +5,7 @@ import { href, useParam } from '../../app/router.ts'
 import { useStatus } from '../../data/cluster.ts'
 import { useLive } from '../../data/live.ts'
 import { ActionButton, ActionDialog, Ago, Command, Copyable, Empty, Facts, Field } from '../../ui/index.ts'
-import { Loaded, Notice, Problems, Section } from '../../ui/index.ts'
+import { formatCount, Loaded, Notice, Problems, Section } from '../../ui/index.ts'
 import { toFlags, useForm } from './form.ts'
 
 const PROBLEM_KINDS: readonly string[] = ['backup', 'no-backup', 'automation-paused']
@@ -83,8 +83,12 @@ const formatKeep = (keep: string): string =>
 
 function formatTests(items: BackupStatus['Items']): string {
   const saved = items.filter(({ VolumeID, Next, Backups }) => VolumeID !== '' && Next !== null && Backups.length > 0)
-  const passed = saved.filter(({ Test }) => Test?.Error === '')
-  return saved.length === 0 ? '' : `; ${passed.length} of ${saved.length} passed`
+  const results = saved.map(({ Test }) => (Test ? (Test.Error === '' ? 'passed' : 'failed') : 'not tested yet'))
+  const counts = ['passed', 'failed', 'not tested yet'].flatMap((result) => {
+    const count = results.filter((each) => each === result).length
+    return count === 0 ? [] : `${formatCount(count, 'volume')} ${result}`
+  })
+  return counts.length === 0 ? '' : `; ${counts.join(', ')}`
 }
 
 function Settings({ status: { Enabled, URL, Schedule, Keep, Tests, Items } }: { readonly status: BackupStatus }) {

@@ -2,13 +2,16 @@
 import type { ImageSummary } from '../../../../src/shared/api-types/images.ts'
 import type { NetworkResource } from '../../../../src/shared/api-types/networks.ts'
 import type { Config, Secret, TaskSpec } from '../../../../src/shared/api-types/swarm.ts'
+import { ownerOf } from '../../../../src/shared/base/stack-labels.ts'
 import { formatBytes } from '../../../../src/shared/base/units.ts'
 import { api } from '../../api.ts'
 import { href, useParam } from '../../app/router.ts'
 import { useServices } from '../../data/cluster.ts'
 import { useLive } from '../../data/live.ts'
-import { ActionButton, ActionDialog, Ago, compareNames, Empty, Loaded } from '../../ui/index.ts'
+import { useMay, useVisibleOnly } from '../../data/user.ts'
+import { ActionButton, ActionDialog, Ago, compareNames, Empty, Loaded, Name } from '../../ui/index.ts'
 import { Section, Table, type Column } from '../../ui/index.ts'
+import { CreateNetwork, CreatePayload, type PayloadKind } from './create.tsx'
 
 const LISTED_USERS = 4
 
@@ -23,12 +26,13 @@ function useUsers(listIds: (task: TaskSpec) => readonly (string | undefined)[]) 
 }
 
 function UsedBy({ names }: { readonly names: readonly string[] }) {
-  if (names.length === 0) return <span class="muted">No service</span>
+  const visibleOnly = useVisibleOnly()
+  if (names.length === 0) return <span class="muted">No service{visibleOnly}</span>
   return (
     <>
       {names
         .slice(0, LISTED_USERS)
-        .map((name, index) => [index > 0 && ', ', <a href={href('services', name)}>{name}</a>])}
+        .map((name, index) => [index > 0 && ', ', <Name name={name} url={href('services', name)} />])}
       {names.length > LISTED_USERS && ` and ${names.length - LISTED_USERS} more`}
     </>
   )
@@ -45,24 +49,56 @@ export function Networks() {
       .filter(Boolean)
       .join(', ')
   const columns: readonly Column<NetworkResource>[] = [
-    { title: 'Name', cell: ({ Name }) => Name },
+    { title: 'Name', cell: (network) => <Name name={network.Name} /> },
     { title: 'Kind', cell: formatKind, wideOnly: true },
     { title: 'Subnet', cell: ({ IPAM }) => IPAM.Config?.map(({ Subnet }) => Subnet).join(', '), wideOnly: true },
     { title: 'Used by', cell: ({ Id, Ingress }) => !Ingress && <UsedBy names={findUsers(Id)} /> },
+    {
+      title: '',
+      cell: ({ Id, Ingress, Labels }) =>
+        !Ingress &&
+        findUsers(Id).length === 0 && (
+          <ActionButton action="remove-network" target={Id} role="deployer" stack={ownerOf(Labels)} class="quiet small">
+            Remove
+          </ActionButton>
+        ),
+    },
   ]
-  const empty = <Empty title="No networks">Each stack gets one when it is deployed.</Empty>
+  const empty = <Empty title={`No networks${useVisibleOnly()}`}>Each stack gets one when it is deployed.</Empty>
+  const [action] = useParam('action')
+  const [target] = useParam('target')
+  const chosen = networks.data?.find((network) => [network.Id, network.Name].includes(target))
+  const create = (
+    <ActionButton action="create-network" role="deployer">
+      Create a network
+    </ActionButton>
+  )
   return (
-    <Section title="Networks" summary="Services on the same network reach each other by name.">
+    <Section title="Networks" summary="Services on the same network reach each other by name." actions={create}>
       <Loaded live={networks}>
         {(all) => {
           const rows = sortByName(
             all.filter(({ Scope }) => Scope === 'swarm'),
-            ({ Name }) => Name,
+            (network) => network.Name,
           )
           return <Table label="Networks" columns={columns} rows={rows} rowKey={({ Id }) => Id} empty={empty} />
         }}
       </Loaded>
+      {action === 'create-network' && <CreateNetwork />}
+      {action === 'remove-network' && chosen && <RemoveNetwork network={chosen} />}
     </Section>
+  )
+}
+
+function RemoveNetwork({ network }: { readonly network: NetworkResource }) {
+  return (
+    <ActionDialog
+      title={`Remove the network ${network.Name}`}
+      confirm="Remove"
+      command={['essaim', 'network', 'rm', network.Name]}
+      loses="Versions of services that used it can no longer be restored."
+      run={() => api.call('DELETE /networks/{id}', { params: { id: network.Id } })}
+    />
   )
 }
 
@@ -75,7 +111,7 @@ export function Images() {
   const listNames = ({ Id, RepoTags, RepoDigests }: ImageSummary): readonly string[] =>
     [Id, ...(RepoTags ?? []), ...(RepoDigests ?? [])].map((name) => name.replace(/.*@/, ''))
   const columns: readonly Column<ImageSummary>[] = [
-    { title: 'Name', cell: formatImageName, sortBy: formatImageName },
+    { title: 'Name', cell: (image) => <Name name={formatImageName(image)} />, sortBy: formatImageName },
     { title: 'Used by', cell: (image) => <UsedBy names={findUsers(...listNames(image))} />, wideOnly: true },
     {
       title: 'Built',
@@ -85,9 +121,15 @@ export function Images() {
     },
     { title: 'Size', cell: ({ Size }) => formatBytes(Size), sortBy: ({ Size }) => Size, number: true },
   ]
-  const empty = <Empty title="This manager has no images">Each node pulls an image when a task needs it.</Empty>
+  const [none, summary] = useMay('admin')
+    ? ['This manager has no images', 'The images on the manager that responds. Other nodes have their own.']
+    : [
+        'You have loaded no images here',
+        'The images that you have loaded onto this manager. Only admins see the others.',
+      ]
+  const empty = <Empty title={none}>Each node pulls an image when a task needs it.</Empty>
   return (
-    <Section title="Images" summary="The images on the manager that responds. Other nodes have their own.">
+    <Section title="Images" summary={summary}>
       <Loaded live={images}>
         {(all) => {
           const rows = sortByName(all, formatImageName)
@@ -108,7 +150,7 @@ export function SecretsAndConfigs() {
 }
 
 interface PayloadProps {
-  readonly kind: 'secret' | 'config'
+  readonly kind: PayloadKind
   readonly title: string
   readonly summary: string
 }
@@ -121,7 +163,7 @@ function Payloads({ kind, title, summary }: PayloadProps) {
   ])
   const toName = ({ Spec }: Secret | Config): string => Spec.Name ?? ''
   const columns: readonly Column<Secret | Config>[] = [
-    { title: 'Name', cell: toName },
+    { title: 'Name', cell: (row) => <Name name={toName(row)} /> },
     { title: 'Used by', cell: ({ ID }) => <UsedBy names={findUsers(ID)} /> },
     { title: 'Created', cell: ({ CreatedAt }) => <Ago at={CreatedAt} />, wideOnly: true },
     {
@@ -134,14 +176,21 @@ function Payloads({ kind, title, summary }: PayloadProps) {
         ),
     },
   ]
-  const empty = <Empty title={`No ${kind}s`} command={`essaim ${kind} create NAME FILE`} />
+  const empty = <Empty title={`No ${kind}s${useVisibleOnly()}`} command={`essaim ${kind} create NAME FILE`} />
+  const [action] = useParam('action')
+  const create = (
+    <ActionButton action={`create-${kind}`} role="deployer">
+      Create a {kind}
+    </ActionButton>
+  )
   return (
-    <Section title={title} summary={summary}>
+    <Section title={title} summary={summary} actions={create}>
       <Loaded live={payloads}>
         {(all) => (
           <Table label={title} columns={columns} rows={sortByName(all, toName)} rowKey={toName} empty={empty} />
         )}
       </Loaded>
+      {action === `create-${kind}` && <CreatePayload kind={kind} />}
       <RemovePayload kind={kind} />
     </Section>
   )

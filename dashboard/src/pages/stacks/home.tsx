@@ -49,6 +49,7 @@ export function Home({ stack, services, problems }: HomeProps) {
       ))}
       {isAtRisk && <Data volumes={used} />}
       <Diagram graph={createGraph(services, volumes, problems)} />
+      {!mayDeploy && <p class="muted">Only the stack's deployers see its domains, routes, secrets and configs.</p>}
       <UsagePlots by="stack" name={stack} onPick={(atMs) => navigate(linkToLogs(stack, atMs))} />
       {mayDeploy && <FailedRequests stack={stack} />}
       <Runs stack={stack} />
@@ -155,7 +156,7 @@ function RecentLogs({ stack }: StackProps) {
 }
 
 const VOLUME_COLUMNS: readonly ui.Column<SwarmVolume>[] = [
-  { title: 'Volume', cell: ({ ID, Name }) => <a href={href('volumes', ID)}>{Name}</a> },
+  { title: 'Volume', cell: ({ ID, Name }) => <ui.Name name={Name} url={href('volumes', ID)} /> },
   {
     title: 'Protection',
     cell: (volume) => <ui.State tone={volume.HasCurrentBackup ? 'ok' : 'warning'}>{formatRisk(volume)}</ui.State>,

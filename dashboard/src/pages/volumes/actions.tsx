@@ -1,8 +1,9 @@
-/** The dialogs that move and back up a volume, and test its backups. */
+/** The dialogs that move, remove and back up a volume, and test its backups. */
 import { useState } from 'preact/hooks'
 import type { BackupSubject } from '../../../../src/shared/api-types/backups.ts'
 import type { SwarmVolume } from '../../../../src/shared/api-types/volumes.ts'
 import { api } from '../../api.ts'
+import { href, navigate } from '../../app/router.ts'
 import { useNodes } from '../../data/cluster.ts'
 import { ActionDialog, compareNames, describeNode, Field, formatList, nodeNameOf } from '../../ui/index.ts'
 import { formatBackupResult } from './safety.ts'
@@ -50,6 +51,23 @@ export function CancelDialog({ volume }: Props) {
     >
       <p>The volume stays on {volume.Node}, with its present data.</p>
     </ActionDialog>
+  )
+}
+
+export function RemoveDialog({ volume: { ID, Name, Node } }: Props) {
+  const run = async (): Promise<string> => {
+    await api.call('DELETE /swarm/volumes/{id}', { params: { id: ID } })
+    navigate(href('volumes'))
+    return `${Name} is removed.`
+  }
+  return (
+    <ActionDialog
+      title={`Remove ${Name}`}
+      command={['essaim', 'volume', 'rm', `${Name}@${Node}`]}
+      confirm="Remove"
+      loses="Its data is deleted. If a service has used it, you can restore it for seven days, unless its node needs the space."
+      run={run}
+    />
   )
 }
 

@@ -73,7 +73,8 @@ function describeMoment({ release, entries }: Moment) {
   const oldest = entries.at(-1)
   if (oldest === undefined) return null
   if (entries.length > 1) return `${entries.length} restore points since ${formatTime(oldest.Time)}`
-  return describeEntry(oldest).replace(/^./, (letter) => letter.toUpperCase())
+  const text = describeEntry(oldest).replace(/^./, (letter) => letter.toUpperCase())
+  return oldest.KeptAs === '' ? text : <a href={href('volumes', oldest.KeptAs)}>{text}</a>
 }
 
 const COLUMNS: readonly Column<Moment>[] = [

@@ -7,13 +7,14 @@ import { formatBytes } from '../../../../src/shared/base/units.ts'
 import { href, type PageProps } from '../../app/router.ts'
 import { useStatus } from '../../data/cluster.ts'
 import { useLive } from '../../data/live.ts'
-import { useMay } from '../../data/user.ts'
+import { useMay, useVisibleOnly } from '../../data/user.ts'
 import {
   Ago,
   compareNames,
   Empty,
   formatList,
   Loaded,
+  Name,
   Notice,
   Page,
   Problems,
@@ -24,7 +25,8 @@ import {
 } from '../../ui/index.ts'
 import { ReplicasCell } from './replicas.tsx'
 import { describeVolume, formatLastBackup, formatSafety } from './safety.ts'
-import { RemovedVolumePage, Users, VolumePage, type RemovedVolume } from './volume.tsx'
+import { Users } from './users.tsx'
+import { RemovedVolumePage, VolumePage, type RemovedVolume } from './volume.tsx'
 
 /** No event tells how far a move has come. */
 const EVERY_MS = 2_000
@@ -39,16 +41,17 @@ export function VolumesPage({ name }: PageProps) {
   const losses = useLive('GET /volume-history/losses', { everyMs: LOSSES_EVERY_MS }).data
   const lossOf: FindLoss = ({ ID }) => losses?.find(({ VolumeID }) => VolumeID === ID)
   const problems = useStatus().data?.Problems.filter(({ Kind }) => DATA_PROBLEMS.includes(Kind)) ?? []
-  const matches = live.data?.filter(({ ID, Name }) => [ID, Name, ''].includes(name)) ?? []
+  const matches = live.data?.filter((volume) => [volume.ID, volume.Name, ''].includes(name)) ?? []
   const history = useLive(useMay('deployer') ? 'GET /volume-history' : undefined, { on: ['volume'] }).data
   const removed = listRemoved(history, backups)
+  const visibleOnly = useVisibleOnly()
   const gone = removed.find(({ VolumeID }) => VolumeID === name)
   if (name !== '' && matches[0] && matches.length === 1)
     return <VolumePage volume={matches[0]} backups={backups} loss={lossOf(matches[0])} />
   if (name !== '' && gone) return <RemovedVolumePage volume={gone} />
   const rows = matches.toSorted((a, b) => compareNames(`${a.Name}@${a.Node}`, `${b.Name}@${b.Node}`))
   const empty = (
-    <Empty title={name === '' ? 'No volumes yet' : `There is no volume ${name}`}>
+    <Empty title={name === '' ? `No volumes${visibleOnly || ' yet'}` : `There is no volume ${name}${visibleOnly}`}>
       A volume appears here when a service that mounts it has started. Add it under “volumes” in your Compose file.
     </Empty>
   )
@@ -82,9 +85,7 @@ function listRemoved(history: VolumeHistory | undefined, backups: BackupStatus |
   const kept = history === undefined ? [] : 'Entries' in history ? history.Entries : history.PartialEntries
   const backedUp = (backups?.Items ?? [])
     .filter(({ State: state, VolumeID }) => state === 'removed' && kept.every((entry) => entry.VolumeID !== VolumeID))
-    .flatMap(({ VolumeID, Name, Node, Backups }) =>
-      Backups.slice(-1).map(({ Time }) => ({ VolumeID, Name, Node, Time })),
-    )
+    .flatMap(({ Backups, ...volume }) => Backups.slice(-1).map(({ Time }) => ({ ...volume, Time })))
   return [...kept, ...backedUp]
 }
 
@@ -95,7 +96,7 @@ type FindLoss = (volume: SwarmVolume) => VolumeLoss | undefined
 const showLoss = (seconds: number | undefined) => seconds !== undefined && formatLoss(seconds)
 
 const toColumns = (problems: readonly Problem[], lossOf: FindLoss): readonly Column<SwarmVolume>[] => [
-  { title: 'Volume', sortBy: ({ Name }) => Name, cell: ({ ID, Name }) => <a href={href('volumes', ID)}>{Name}</a> },
+  { title: 'Volume', sortBy: (row) => row.Name, cell: (row) => <Name name={row.Name} url={href('volumes', row.ID)} /> },
   {
     title: 'State',
     cell(volume) {
@@ -124,7 +125,7 @@ const toColumns = (problems: readonly Problem[], lossOf: FindLoss): readonly Col
 ]
 
 const REMOVED_COLUMNS: readonly Column<RemovedVolume>[] = [
-  { title: 'Volume', cell: ({ VolumeID, Name }) => <a href={href('volumes', VolumeID)}>{Name}</a> },
+  { title: 'Volume', cell: (row) => <Name name={row.Name} url={href('volumes', row.VolumeID)} /> },
   { title: 'Was on', cell: ({ Node }) => Node },
   { title: 'Newest data', cell: ({ Time }) => <Ago at={Time} /> },
 ]

@@ -9,19 +9,13 @@ import { href, useParam } from '../../app/router.ts'
 import { useStatus } from '../../data/cluster.ts'
 import { useMay } from '../../data/user.ts'
 import { ActionButton, Ago, Empty, Facts, formatSentence, Notice, Page, Problems, Section } from '../../ui/index.ts'
-import { BackupDialog, CancelDialog, MoveDialog, TestDialog } from './actions.tsx'
+import { BackupDialog, CancelDialog, MoveDialog, RemoveDialog, TestDialog } from './actions.tsx'
 import { Replicas } from './replicas.tsx'
 import { History } from './history.tsx'
 import { concernsVolume, describeVolume, formatLastBackup, formatRisk } from './safety.ts'
+import { Users } from './users.tsx'
 
 const PARENTS = [['Volumes', href('volumes')]] as const
-
-/** Shows the slots that use a volume, such as `db.1`, as links to their services. */
-export function Users({ volume: { Users: slots, InUse } }: { readonly volume: SwarmVolume }) {
-  if (slots.length === 0) return <span class="muted">{InUse ? 'a container' : 'nothing'}</span>
-  const services = new Set(slots.map((slot) => slot.replace(/\.[^.]*$/, '')))
-  return <>{[...services].map((name, index) => [index > 0 && ', ', <a href={href('services', name)}>{name}</a>])}</>
-}
 
 interface VolumeProps {
   readonly volume: SwarmVolume
@@ -84,6 +78,12 @@ function Actions({ volume }: { readonly volume: SwarmVolume }) {
       <ActionButton action="backup" role="deployer">
         Back up now
       </ActionButton>
+      {!volume.InUse && (
+        <ActionButton action="remove" role="deployer">
+          Remove
+        </ActionButton>
+      )}
+      {action === 'remove' && <RemoveDialog volume={volume} />}
       {action === 'move' && <MoveDialog volume={volume} />}
       {action === 'cancel' && <CancelDialog volume={volume} />}
       {action === 'backup' && <BackupDialog volume={volume} />}
