@@ -171,7 +171,7 @@ class LogFeed {
   }
 }
 
-/** @param at the time to show, in the format of the lines. Without it, the newest lines are shown, and followed unless `isPaused`. */
+/** @param at the time to show, as lines have it. Without it, the newest are shown, and followed unless `isPaused`. */
 export function useLogFeed(query: LogQuery, at: string | undefined, isPaused: boolean) {
   const feed = useMemo(() => new LogFeed(query), [JSON.stringify(query), at])
   useEffect(() => () => feed.stop(), [feed])

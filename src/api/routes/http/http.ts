@@ -27,7 +27,7 @@ import type { ApiRoute } from '../../route.ts'
 import { ownRoute, readParameters, type Caller, type RouteCall } from '../../own-route.ts'
 import { readJson, type RemoteEngine } from '../remote-containers.ts'
 import { toHttpSettingsJson, toHttpUpdate } from './settings.ts'
-import { explainUnreadyTasks } from './unready-tasks.ts'
+import { listTaskReasons } from './task-reasons.ts'
 
 export interface HttpRouteDeps {
   readonly control: ControlClient
@@ -197,7 +197,7 @@ async function trace(
   })
   const { user } = ctx
   const shows = (stack: string): boolean => user === undefined || hasRole(user, 'admin') || mayDeploy(user, stack)
-  const explainTasks = explainUnreadyTasks.bind(undefined, control)
+  const explainTasks = listTaskReasons.bind(undefined, control)
   return await proxy.trace({ url, method, client, headers: Object.fromEntries(headers), shows, explainTasks })
 }
 

@@ -9,7 +9,7 @@ import type { ControlClient } from '../../control-client.ts'
 const TIMEOUT_MS = 3_000
 
 /** Returns each reason once, with the first task that has it. They may quote the spec, so viewers must not get them. */
-export async function explainUnreadyTasks(
+export async function listTaskReasons(
   control: ControlClient,
   service: { readonly id: string; readonly name: string },
 ): Promise<readonly string[]> {
