@@ -124,7 +124,8 @@ export class Coordinator {
     else if (failure === undefined && clock.monotonicMs() >= this.#nextAuditCheckMs) {
       this.#nextAuditCheckMs = clock.monotonicMs() + AUDIT_PERIOD_MS
       this.#schedule(STATE, async (signal) => {
-        if (await history.hasAuditSince(backups.at(-1)?.timeMs ?? 0)) await this.#saveCluster(signal, { extra: true })
+        const { timeMs = 0, unsaved = '' } = backups.at(-1) ?? {}
+        if (unsaved !== '' || (await history.hasAuditSince(timeMs))) await this.#saveCluster(signal, { extra: true })
       })
     }
   }

@@ -223,7 +223,7 @@ export async function testGroup(job: BackupJob, items: readonly BackupItem[]): P
 }
 
 /**
- * Backs up the cluster's state, with the audit log and the history.
+ * Backs up the cluster's state, with the audit log and the history. If those cannot be written, it records why.
  *
  * @throws unavailable `backup-target`; data-loss `backup-damaged`; internal `program-failed`
  */
@@ -238,10 +238,11 @@ export async function saveState(job: BackupJob): Promise<void> {
   await using directory = await job.workspace.createDirectory()
   const source = join(directory.path, 'state')
   await writeFile(source, state(), { mode: 0o600, signal })
-  const files = [{ source, target: STREAM_FILE }, ...(await writeHistory(job, directory.path, signal))]
+  const { files, error } = await writeHistory(job, directory.path, signal)
+  const unsaved = error === undefined ? undefined : toReason(error)
   await session.withRestic(STATE, 'append', async (restic, gateway) => {
-    const sizeBytes = await restic.saveFiles(files, STATE)
-    await job.record([saved(STATE, { timeMs, sizeBytes, snapshotId: await commit(gateway) })])
+    const sizeBytes = await restic.saveFiles([{ source, target: STREAM_FILE }, ...files], STATE)
+    await job.record([saved(STATE, { timeMs, sizeBytes, unsaved, snapshotId: await commit(gateway) })])
   })
 }
 

@@ -21,25 +21,29 @@ export interface SavedHistoryComponents {
 
 const HISTORY_FILE = '/history'
 
-/**
- * Writes the file into a directory, and returns it for `Restic.saveFiles`. Returns no file after an error, because the
- * state must still be saved.
- */
+export interface WrittenHistory {
+  /** For `Restic.saveFiles`. */
+  readonly files: readonly SandboxMount[]
+  /** Why there is no file. */
+  readonly error?: unknown
+}
+
+/** Writes the file into a directory. Returns an error instead of throwing it, because the state must still be saved. */
 export async function writeHistory(
   { history, logger }: SavedHistoryComponents,
   directory: string,
   signal: AbortSignal,
-): Promise<readonly SandboxMount[]> {
+): Promise<WrittenHistory> {
   const source = join(directory, 'history')
   try {
     await writeFile(source, history.export(), { mode: 0o600, signal })
-    return [{ source, target: HISTORY_FILE }]
+    return { files: [{ source, target: HISTORY_FILE }] }
   } catch (error) {
     signal.throwIfAborted()
     // On a full disk, restic needs this space.
     await rm(source, { force: true })
     logger.warn({ reason: messageOf(error) }, "this backup of the cluster's state lacks the history")
-    return []
+    return { files: [], error }
   }
 }
 

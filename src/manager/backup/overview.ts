@@ -5,6 +5,7 @@ import {
   BackupSettings,
   NodeState,
   TaskState,
+  type Backup,
   type Volume,
   type Service,
   type Task,
@@ -45,7 +46,7 @@ import { BACKUP } from './policy.ts'
 /**
  * - `off`: the cluster makes no backups.
  * - `waiting`: the first backup is not made yet.
- * - `incomplete`: the service keeps data beside the volume, or Redis could not save.
+ * - `incomplete`: the service keeps data beside the volume, Redis could not save, or the state lacks the history.
  * - `test-failed`: the last restore test has failed.
  * - `excluded`, `unused`, `removed`: no more backups are made, because of a label, or because the service or the volume
  *   is gone.
@@ -170,12 +171,18 @@ function clusterItems(facts: Facts, volumes: readonly BackupItem[]): readonly Ba
   return [
     {
       ...state,
+      ...(state.state === 'ok' && findMissingHistory(backups.at(-1))),
       dueMs: isDue ? Math.min(state.dueMs, nowMs) : state.dueMs,
       digest,
       isChangeDue: failure === undefined && isChangeDue(view, digest, backups.at(-1), nowMs),
     },
     { ...images, images: listNeededImages(view) },
   ]
+}
+
+function findMissingHistory(last: Backup | undefined): { state: ItemState; problem: string } | undefined {
+  if (!last?.unsaved) return undefined
+  return { state: 'incomplete', problem: `the backup lacks the history and the audit log: ${last.unsaved}` }
 }
 
 function volumeItems(facts: Facts): readonly BackupItem[] {

@@ -129,3 +129,12 @@ test('backups for changes push out no other, and neither postpone nor replace on
   await saveState({ extra: true })
   assert.ok((await item('cluster')).dueMs <= store.clock.wallMs())
 })
+
+test('a state without the history is incomplete and a problem, until a backup has the history', async () => {
+  const { item, saveState, warnings } = await savedCluster()
+  await saveState({ unsaved: 'disk full' })
+  assert.equal((await item('cluster')).state, 'incomplete')
+  assert.match(await warnings(), /cluster's state is incomplete: .*lacks the history and the audit log: disk full/)
+  await saveState()
+  assert.equal((await item('cluster')).state, 'ok')
+})
