@@ -45,7 +45,7 @@ paths:
       operationId: postAlertsCreate
       tags:
         - alerts
-      description: Adds a target of alerts.
+      description: Adds a target of alerts. If the cluster has this target already, returns that one.
       x-role: admin
       requestBody:
         required: true
@@ -3549,6 +3549,21 @@ components:
         CA:
           description: The PEM of an authority that is trusted for this target, in addition to the public ones.
           type: string
+        Stacks:
+          description: "Only what affects these stacks, which need not exist yet. Default: everything."
+          type: array
+          items:
+            type: string
+        Severity:
+          description: "The lowest severity of problems. Default: `warning`. With `none`, the target gets only releases."
+          type: string
+          enum:
+            - warning
+            - critical
+            - none
+        Releases:
+          description: The target also gets each completed release and rollback.
+          type: boolean
     AlertPlan:
       type: object
       properties:
@@ -3574,11 +3589,31 @@ components:
           type: string
         CA:
           type: string
+        Stacks:
+          description: "Only what affects these stacks, which need not exist yet. Default: everything."
+          type: array
+          items:
+            type: string
+        Severity:
+          description: "The lowest severity of problems. Default: `warning`. With `none`, the target gets only releases."
+          type: string
+          enum:
+            - warning
+            - critical
+            - none
+        Releases:
+          description: The target also gets each completed release and rollback.
+          type: boolean
         Error:
           type: string
           description: Why the last message did not arrive, or ''.
         ChangesURL:
           type: boolean
+        Duplicates:
+          type: array
+          items:
+            type: string
+          description: The names of the other targets that get the same messages at the same address.
       required:
         - Name
         - Format
@@ -3586,6 +3621,7 @@ components:
         - To
         - Error
         - ChangesURL
+        - Duplicates
     AlertTarget:
       type: object
       properties:
@@ -3611,6 +3647,21 @@ components:
           type: string
         CA:
           type: string
+        Stacks:
+          description: "Only what affects these stacks, which need not exist yet. Default: everything."
+          type: array
+          items:
+            type: string
+        Severity:
+          description: "The lowest severity of problems. Default: `warning`. With `none`, the target gets only releases."
+          type: string
+          enum:
+            - warning
+            - critical
+            - none
+        Releases:
+          description: The target also gets each completed release and rollback.
+          type: boolean
         Error:
           type: string
           description: Why the last message did not arrive, or ''.

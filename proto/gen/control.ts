@@ -87,7 +87,7 @@ import {
 import { ReleaseReply, ReleaseRequest, ReleaseSelector, StackPurge } from "./releases.ts";
 import { ForceTakeoverRequest, UpdateVolumeRequest } from "./replication.ts";
 import { CreateRunRequest, RunStatus, StopRunRequest } from "./runs.ts";
-import { ProblemList, ProblemsRequest, SecretValues } from "./status.ts";
+import { EndedReleases, ProblemList, ProblemsRequest, SecretValues } from "./status.ts";
 import { StackActionReply, StackActionRequest } from "./stops.ts";
 import { PullRequest, StackVersions } from "./tags.ts";
 
@@ -7802,7 +7802,7 @@ export const ControlService = {
     responseSerialize: (value: AlertSettings) => Buffer.from(AlertSettings.encode(value).finish()),
     responseDeserialize: (value: Buffer) => AlertSettings.decode(value),
   },
-  /** The same two from this manager's copy of the store. They work without a leader. */
+  /** These read this manager's copy of the store, so they work without a leader. */
   peekProblems: {
     path: "/essaim.v1.Control/PeekProblems",
     requestStream: false,
@@ -7820,6 +7820,15 @@ export const ControlService = {
     requestDeserialize: (value: Buffer) => Empty.decode(value),
     responseSerialize: (value: AlertSettings) => Buffer.from(AlertSettings.encode(value).finish()),
     responseDeserialize: (value: Buffer) => AlertSettings.decode(value),
+  },
+  peekEndedReleases: {
+    path: "/essaim.v1.Control/PeekEndedReleases",
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: (value: Empty) => Buffer.from(Empty.encode(value).finish()),
+    requestDeserialize: (value: Buffer) => Empty.decode(value),
+    responseSerialize: (value: EndedReleases) => Buffer.from(EndedReleases.encode(value).finish()),
+    responseDeserialize: (value: Buffer) => EndedReleases.decode(value),
   },
   /** Has secrets. Only for essaimd, which hides them in a support bundle. It works without a leader. */
   peekSecretValues: {
@@ -8166,9 +8175,10 @@ export interface ControlServer extends UntypedServiceImplementation {
   getProblems: handleUnaryCall<ProblemsRequest, ProblemList>;
   /** Has the URLs. Only for essaimd, which must not pass them on. */
   getAlertSettings: handleUnaryCall<Empty, AlertSettings>;
-  /** The same two from this manager's copy of the store. They work without a leader. */
+  /** These read this manager's copy of the store, so they work without a leader. */
   peekProblems: handleUnaryCall<ProblemsRequest, ProblemList>;
   peekAlertSettings: handleUnaryCall<Empty, AlertSettings>;
+  peekEndedReleases: handleUnaryCall<Empty, EndedReleases>;
   /** Has secrets. Only for essaimd, which hides them in a support bundle. It works without a leader. */
   peekSecretValues: handleUnaryCall<Empty, SecretValues>;
   addAlertTarget: handleUnaryCall<AlertTarget, AlertTarget>;
@@ -9732,7 +9742,7 @@ export interface ControlClient extends Client {
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: AlertSettings) => void,
   ): ClientUnaryCall;
-  /** The same two from this manager's copy of the store. They work without a leader. */
+  /** These read this manager's copy of the store, so they work without a leader. */
   peekProblems(
     request: ProblemsRequest,
     callback: (error: ServiceError | null, response: ProblemList) => void,
@@ -9762,6 +9772,21 @@ export interface ControlClient extends Client {
     metadata: Metadata,
     options: Partial<CallOptions>,
     callback: (error: ServiceError | null, response: AlertSettings) => void,
+  ): ClientUnaryCall;
+  peekEndedReleases(
+    request: Empty,
+    callback: (error: ServiceError | null, response: EndedReleases) => void,
+  ): ClientUnaryCall;
+  peekEndedReleases(
+    request: Empty,
+    metadata: Metadata,
+    callback: (error: ServiceError | null, response: EndedReleases) => void,
+  ): ClientUnaryCall;
+  peekEndedReleases(
+    request: Empty,
+    metadata: Metadata,
+    options: Partial<CallOptions>,
+    callback: (error: ServiceError | null, response: EndedReleases) => void,
   ): ClientUnaryCall;
   /** Has secrets. Only for essaimd, which hides them in a support bundle. It works without a leader. */
   peekSecretValues(

@@ -2920,7 +2920,10 @@ export interface Backup {
   readonly origin?:
     | DataOrigin
     | undefined;
-  /** Why Redis has not saved its data for this backup; "" if nothing was left unsaved. Absent before feature level 14. */
+  /**
+   * Why Redis has not saved its data for this backup, or why a backup of the cluster's state lacks the history.
+   * "" if nothing was left unsaved. Absent before feature level 14.
+   */
   readonly unsaved?:
     | string
     | undefined;
@@ -3438,6 +3441,21 @@ export interface AlertTarget {
   readonly createdAtMs: number;
   /** Roots that are trusted in addition to the public ones. */
   readonly caPem: string;
+  /** Absent if it gets all problems and no releases. From feature level 14. */
+  readonly subscription?:
+    | AlertSubscription
+    | undefined;
+  /** When the subscription has last changed. What has ended before is not sent. From feature level 14. */
+  readonly subscribedAtMs?: number | undefined;
+}
+
+/** What a target of alerts gets. */
+export interface AlertSubscription {
+  /** Sorted. Empty for all stacks. */
+  readonly stacks: readonly string[];
+  /** One of ALERT_SEVERITIES (src/shared/api-types/allowed-values.ts). */
+  readonly severity: string;
+  readonly releases: boolean;
 }
 
 /** What `essaim api enable` sets. See docs/design/access.md. */
@@ -25492,7 +25510,18 @@ export const AlertSettings = {
 };
 
 function createBaseAlertTarget(): AlertTarget {
-  return { id: "", name: "", format: "", url: "", recipients: [], sender: "", createdAtMs: 0, caPem: "" };
+  return {
+    id: "",
+    name: "",
+    format: "",
+    url: "",
+    recipients: [],
+    sender: "",
+    createdAtMs: 0,
+    caPem: "",
+    subscription: undefined,
+    subscribedAtMs: undefined,
+  };
 }
 
 export const AlertTarget = {
@@ -25520,6 +25549,12 @@ export const AlertTarget = {
     }
     if (message.caPem !== "") {
       writer.uint32(66).string(message.caPem);
+    }
+    if (message.subscription !== undefined) {
+      AlertSubscription.encode(message.subscription, writer.uint32(74).fork()).ldelim();
+    }
+    if (message.subscribedAtMs !== undefined) {
+      writer.uint32(80).int64(message.subscribedAtMs);
     }
     return writer;
   },
@@ -25587,6 +25622,20 @@ export const AlertTarget = {
 
           message.caPem = reader.string();
           continue;
+        case 9:
+          if (tag !== 74) {
+            break;
+          }
+
+          message.subscription = AlertSubscription.decode(reader, reader.uint32());
+          continue;
+        case 10:
+          if (tag !== 80) {
+            break;
+          }
+
+          message.subscribedAtMs = safeInteger(reader.int64() as unknown as number);
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -25609,6 +25658,77 @@ export const AlertTarget = {
     message.sender = object.sender ?? "";
     message.createdAtMs = object.createdAtMs ?? 0;
     message.caPem = object.caPem ?? "";
+    message.subscription = (object.subscription !== undefined && object.subscription !== null)
+      ? AlertSubscription.fromPartial(object.subscription)
+      : undefined;
+    message.subscribedAtMs = object.subscribedAtMs ?? undefined;
+    return message;
+  },
+};
+
+function createBaseAlertSubscription(): AlertSubscription {
+  return { stacks: [], severity: "", releases: false };
+}
+
+export const AlertSubscription = {
+  encode(message: AlertSubscription, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    for (const v of message.stacks) {
+      writer.uint32(10).string(v!);
+    }
+    if (message.severity !== "") {
+      writer.uint32(18).string(message.severity);
+    }
+    if (message.releases !== false) {
+      writer.uint32(24).bool(message.releases);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): AlertSubscription {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseAlertSubscription() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.stacks.push(reader.string());
+          continue;
+        case 2:
+          if (tag !== 18) {
+            break;
+          }
+
+          message.severity = reader.string();
+          continue;
+        case 3:
+          if (tag !== 24) {
+            break;
+          }
+
+          message.releases = reader.bool();
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<AlertSubscription>): AlertSubscription {
+    return AlertSubscription.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<AlertSubscription>): AlertSubscription {
+    const message = createBaseAlertSubscription() as any;
+    message.stacks = object.stacks?.map((e) => e) || [];
+    message.severity = object.severity ?? "";
+    message.releases = object.releases ?? false;
     return message;
   },
 };

@@ -202,6 +202,24 @@ export interface NewerImages {
   readonly followsGit: boolean;
 }
 
+/** The newest releases that targets of alerts may want to hear of. */
+export interface EndedReleases {
+  readonly releases: readonly EndedRelease[];
+}
+
+/** See `ReleaseNotice` in src/shared/api-types/status.ts. */
+export interface EndedRelease {
+  readonly stack: string;
+  readonly number: number;
+  readonly outcome: string;
+  readonly rollbackTo: number;
+  readonly user: string;
+  readonly commit: string;
+  readonly commitSubject: string;
+  readonly createdAtMs: number;
+  readonly endedAtMs: number;
+}
+
 /** The lines of all secrets, variables of stacks and environment variables of services. */
 export interface SecretValues {
   readonly values: readonly string[];
@@ -235,7 +253,11 @@ export interface Problem {
     | string
     | undefined;
   /** The task's own error, if `message` leaves it out. Only for deployers and admins, and never for alerts. */
-  readonly quote?: string | undefined;
+  readonly quote?:
+    | string
+    | undefined;
+  /** The stacks that it affects, or `EVERY_STACK`. Only for alerts, because users may not know of other stacks. */
+  readonly stacks: readonly string[];
 }
 
 export interface Problem_Subject {
@@ -1792,6 +1814,194 @@ export const NewerImages = {
   },
 };
 
+function createBaseEndedReleases(): EndedReleases {
+  return { releases: [] };
+}
+
+export const EndedReleases = {
+  encode(message: EndedReleases, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    for (const v of message.releases) {
+      EndedRelease.encode(v!, writer.uint32(10).fork()).ldelim();
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): EndedReleases {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseEndedReleases() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.releases.push(EndedRelease.decode(reader, reader.uint32()));
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<EndedReleases>): EndedReleases {
+    return EndedReleases.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<EndedReleases>): EndedReleases {
+    const message = createBaseEndedReleases() as any;
+    message.releases = object.releases?.map((e) => EndedRelease.fromPartial(e)) || [];
+    return message;
+  },
+};
+
+function createBaseEndedRelease(): EndedRelease {
+  return {
+    stack: "",
+    number: 0,
+    outcome: "",
+    rollbackTo: 0,
+    user: "",
+    commit: "",
+    commitSubject: "",
+    createdAtMs: 0,
+    endedAtMs: 0,
+  };
+}
+
+export const EndedRelease = {
+  encode(message: EndedRelease, writer: _m0.Writer = _m0.Writer.create()): _m0.Writer {
+    if (message.stack !== "") {
+      writer.uint32(10).string(message.stack);
+    }
+    if (message.number !== 0) {
+      writer.uint32(16).int64(message.number);
+    }
+    if (message.outcome !== "") {
+      writer.uint32(26).string(message.outcome);
+    }
+    if (message.rollbackTo !== 0) {
+      writer.uint32(32).int64(message.rollbackTo);
+    }
+    if (message.user !== "") {
+      writer.uint32(42).string(message.user);
+    }
+    if (message.commit !== "") {
+      writer.uint32(50).string(message.commit);
+    }
+    if (message.commitSubject !== "") {
+      writer.uint32(58).string(message.commitSubject);
+    }
+    if (message.createdAtMs !== 0) {
+      writer.uint32(64).int64(message.createdAtMs);
+    }
+    if (message.endedAtMs !== 0) {
+      writer.uint32(72).int64(message.endedAtMs);
+    }
+    return writer;
+  },
+
+  decode(input: _m0.Reader | Uint8Array, length?: number): EndedRelease {
+    const reader = input instanceof _m0.Reader ? input : _m0.Reader.create(input);
+    let end = length === undefined ? reader.len : reader.pos + length;
+    const message = createBaseEndedRelease() as any;
+    while (reader.pos < end) {
+      const tag = reader.uint32();
+      switch (tag >>> 3) {
+        case 1:
+          if (tag !== 10) {
+            break;
+          }
+
+          message.stack = reader.string();
+          continue;
+        case 2:
+          if (tag !== 16) {
+            break;
+          }
+
+          message.number = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 3:
+          if (tag !== 26) {
+            break;
+          }
+
+          message.outcome = reader.string();
+          continue;
+        case 4:
+          if (tag !== 32) {
+            break;
+          }
+
+          message.rollbackTo = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 5:
+          if (tag !== 42) {
+            break;
+          }
+
+          message.user = reader.string();
+          continue;
+        case 6:
+          if (tag !== 50) {
+            break;
+          }
+
+          message.commit = reader.string();
+          continue;
+        case 7:
+          if (tag !== 58) {
+            break;
+          }
+
+          message.commitSubject = reader.string();
+          continue;
+        case 8:
+          if (tag !== 64) {
+            break;
+          }
+
+          message.createdAtMs = safeInteger(reader.int64() as unknown as number);
+          continue;
+        case 9:
+          if (tag !== 72) {
+            break;
+          }
+
+          message.endedAtMs = safeInteger(reader.int64() as unknown as number);
+          continue;
+      }
+      if ((tag & 7) === 4 || tag === 0) {
+        break;
+      }
+      reader.skipType(tag & 7);
+    }
+    return message;
+  },
+
+  create(base?: DeepPartial<EndedRelease>): EndedRelease {
+    return EndedRelease.fromPartial(base ?? {});
+  },
+  fromPartial(object: DeepPartial<EndedRelease>): EndedRelease {
+    const message = createBaseEndedRelease() as any;
+    message.stack = object.stack ?? "";
+    message.number = object.number ?? 0;
+    message.outcome = object.outcome ?? "";
+    message.rollbackTo = object.rollbackTo ?? 0;
+    message.user = object.user ?? "";
+    message.commit = object.commit ?? "";
+    message.commitSubject = object.commitSubject ?? "";
+    message.createdAtMs = object.createdAtMs ?? 0;
+    message.endedAtMs = object.endedAtMs ?? 0;
+    return message;
+  },
+};
+
 function createBaseSecretValues(): SecretValues {
   return { values: [] };
 }
@@ -1852,6 +2062,7 @@ function createBaseProblem(): Problem {
     causeCode: undefined,
     reason: undefined,
     quote: undefined,
+    stacks: [],
   };
 }
 
@@ -1895,6 +2106,9 @@ export const Problem = {
     }
     if (message.quote !== undefined) {
       writer.uint32(498).string(message.quote);
+    }
+    for (const v of message.stacks) {
+      writer.uint32(506).string(v!);
     }
     return writer;
   },
@@ -1997,6 +2211,13 @@ export const Problem = {
 
           message.quote = reader.string();
           continue;
+        case 63:
+          if (tag !== 506) {
+            break;
+          }
+
+          message.stacks.push(reader.string());
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -2026,6 +2247,7 @@ export const Problem = {
     message.causeCode = object.causeCode ?? undefined;
     message.reason = object.reason ?? undefined;
     message.quote = object.quote ?? undefined;
+    message.stacks = object.stacks?.map((e) => e) || [];
     return message;
   },
 };

@@ -68,6 +68,7 @@ export const RECORDS: Readonly<Record<string, string>> = {
 
   // The values of fields that protobuf declares as strings.
   'alert-format': 'shared/api-types/allowed-values.ts AlertFormat',
+  'alert-severity': 'shared/api-types/allowed-values.ts AlertSeverity',
   'commit-outcome': 'shared/api-types/routes/git.ts CommitOutcome',
   'maintenance-member': 'shared/api-types/routes/maintenance.ts MemberState',
   'maintenance-state': 'shared/api-types/routes/maintenance.ts MaintenanceState',

@@ -14,6 +14,7 @@ const node: Loader = async () => (await import('./commands/node.ts')).default
 const http: Loader = async () => (await import('./commands/http.ts')).default
 const backup: Loader = async () => (await import('./commands/backup.ts')).default
 const dashboard: Loader = async () => (await import('./commands/dashboard.ts')).default
+const alert: Loader = async () => (await import('./commands/alert.ts')).default
 const status: Loader = async () => (await import('./commands/status.ts')).default
 const user: Loader = async () => (await import('./commands/user.ts')).default
 const history: Loader = async () => (await import('./commands/history.ts')).default
@@ -114,7 +115,8 @@ export const GROUPS: ReadonlyMap<string, Loader> = new Map<string, Loader>([
   ...each(['image', 'images', 'import', 'load', 'pull', 'push', 'rmi', 'save', 'tag'], image),
   ...each(['system', 'events', 'info', 'version'], system),
   ...each(['api', 'audit', 'key', 'user', 'whoami'], user),
-  ...each(['alert', 'status'], status),
+  ['alert', alert],
+  ['status', status],
   ...each(['login', 'logout', 'search'], login),
 ])
 

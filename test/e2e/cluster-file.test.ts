@@ -85,6 +85,16 @@ test('a credential that is left out stays, but not for another address', async (
   await expect(2, /~ password: \(hidden\) -> \(new value\)/, { backups: full.backups }, 'diff --exit-code', { exports })
 })
 
+test('an alert target can be renamed, but a file cannot add it twice', async () => {
+  const { ops } = full.alerts
+  const twice = /alerts\.\w+ would send the same messages to the same address as/
+  await expect(1, twice, { alerts: { one: ops, two: ops } }, 'apply --yes')
+  await expect(0, /Made 1 change/, { alerts: { ops } }, 'apply --yes')
+  await expect(1, twice, { alerts: { pager: ops } }, 'apply --yes')
+  await expect(0, /Made 2 changes/, { alerts: { pager: ops } }, 'apply --yes --prune')
+  assert.match(await scene.run('essaim alert ls'), /^pager .* critical problems and releases of blog, shop/m)
+})
+
 test('entries are removed only with --prune, and never the caller or the last admin', async () => {
   // A context would get the name, which no DNS server knows.
   await expect(0, /! contexts with the earlier port or name/, { api: { names: [] } }, 'apply --yes')
@@ -96,7 +106,7 @@ test('entries are removed only with --prune, and never the caller or the last ad
   await expect(1, /no admin would be left/, { users: { ci } }, 'apply --prune --yes')
   await expect(0, /- user eve/, { users: { ana, ci, boss: ana } }, 'apply --prune --yes', { user: 'boss' })
   assert.equal(await scene.run('essaim user ls -q'), 'ana\nboss\nci')
-  assert.match(await scene.run('essaim alert ls'), /ops/)
+  assert.match(await scene.run('essaim alert ls'), /pager/)
 })
 
 test('the plan names the tasks that a label or a grant stops', async () => {

@@ -21,7 +21,7 @@ async function submit(confirm: string, fields: Readonly<Record<string, string>> 
   const dialog = page.getByRole('dialog')
   for (const [label, value] of Object.entries(fields)) {
     const field = dialog.getByLabel(new RegExp(`^${label}`))
-    await (['Type', 'Role'].includes(label) ? field.selectOption(value) : field.fill(value))
+    await (['Type', 'Role', 'Problems'].includes(label) ? field.selectOption(value) : field.fill(value))
   }
   await checkPage()
   await dialog.getByRole('button', { name: confirm, exact: true }).click()
@@ -76,6 +76,17 @@ test('the settings page adds an alert target, and says why its test fails', asyn
   await findRow('connection refused').waitFor()
   await checkPage()
   assert.doesNotMatch(await page.content(), /sesame/)
+})
+
+test('the settings page limits a new alert target, and changes what it gets', async () => {
+  await show('tab=alerts&action=add')
+  await submit('Add', { Type: 'ntfy', URL: 'http://127.0.0.1:1/pager', Stacks: 'shop, blog', Problems: 'critical' })
+  await findRow('critical problems of blog, shop').getByRole('button', { name: 'Change' }).click()
+  await page.getByLabel('Send each completed release').check()
+  await submit('Save', { Stacks: 'shop' })
+  await findRow('critical problems and releases of shop').waitFor()
+  await checkPage()
+  assert.match(await shell(m1, 'essaim alert ls'), /^ntfy .* critical problems and releases of shop/m)
 })
 
 test('the settings page turns on backups, and shows the recovery key', async () => {

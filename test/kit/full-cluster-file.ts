@@ -122,6 +122,15 @@ export const createFullFile = ({ ca, gitServer, backupDirectory }: FullFileParts
     tests: 'off',
   },
   alerts: {
-    ops: { type: 'email', url: '${ALERTS_OPS_URL}', to: ['ops@example.org'], from: 'essaim@example.org', ca_cert: ca },
+    ops: {
+      type: 'email',
+      url: '${ALERTS_OPS_URL}',
+      to: ['ops@example.org'],
+      from: 'essaim@example.org',
+      ca_cert: ca,
+      stacks: ['blog', 'shop'],
+      severity: 'critical',
+      releases: true,
+    },
   },
 })

@@ -3,7 +3,7 @@
  * form that `swarm export` writes, so that equal settings compare as equal.
  */
 import { isIP } from 'node:net'
-import { ALERT_FORMATS, ROLES } from '../../shared/api-types/allowed-values.ts'
+import { ALERT_FORMATS, ALERT_SEVERITIES, ROLES } from '../../shared/api-types/allowed-values.ts'
 import { ageNs, formatDuration, formatExactSize, sizeBytes } from '../../shared/base/units.ts'
 import { errorAt } from '../../shared/compose/errors.ts'
 import { bool, list, map, normalised, number, object, oneOf, scalar, text } from '../../shared/compose/shapes.ts'
@@ -113,7 +113,16 @@ const BACKUPS = object({
   tests: oneOf(['weekly', 'off']),
 })
 
-const ALERT = object({ type: oneOf(ALERT_FORMATS), url: credential, to: list(text), from: text, ca_cert: text })
+const ALERT = object({
+  type: oneOf(ALERT_FORMATS),
+  url: credential,
+  to: list(text),
+  from: text,
+  ca_cert: text,
+  stacks: set,
+  severity: oneOf(ALERT_SEVERITIES),
+  releases: bool,
+})
 
 const USER = object({ role: oneOf(ROLES), stacks: set, view: set, limit_images: size })
 

@@ -1,15 +1,10 @@
-/** The commands `essaim status` and `essaim alert …`, which docker does not have. */
-import { ALERT_FORMATS, type AlertTarget } from '../../shared/api-types/status.ts'
+/** The command `essaim status`, which docker does not have. */
 import type { ClusterStatus, NodeDrain, Problem } from '../../shared/api-types/status.ts'
-import { failedPrecondition, unavailable } from '../../shared/base/errors.ts'
-import type { Cli, CommandSpec, GroupSpec } from '../command.ts'
+import type { CommandSpec } from '../command.ts'
 import { describeNewerImages } from '../../shared/api-types/newer-images.ts'
 import { describeStopped } from '../../shared/api-types/stops.ts'
-import { forEach } from '../each.ts'
 import { renderListing, type Fields } from '../output/listing.ts'
 import { LIST_FORMAT } from '../shared-options.ts'
-import { Flags } from '../parse/given-flags.ts'
-import { readTextFile, readValueFile } from '../text-files.ts'
 
 const PROBLEM_FIELDS: Fields<Problem> = {
   ID: ['ID', ({ ID }) => ID],
@@ -57,87 +52,4 @@ const status: CommandSpec = {
   },
 }
 
-const listTargets = (cli: Cli): Promise<readonly AlertTarget[]> => cli.client().call('GET /alerts')
-
-const add: CommandSpec = {
-  name: 'add',
-  arguments: '<url>',
-  help: 'Send alerts to a webhook or a mail server; "-" reads the URL from STDIN',
-  options: [
-    { flags: '--ca-cert <file>', help: 'Private certificate authority of the server' },
-    { flags: '--from <address>', help: 'Sender of e-mails (default: the first recipient)' },
-    { flags: '--name <string>', help: 'Name of the target (default: its type)' },
-    { flags: '--to <list>', list: true, help: 'Recipient of e-mails' },
-    { flags: '--type <string>', choices: ALERT_FORMATS, help: `${ALERT_FORMATS.join(', ')} (default: by the URL)` },
-  ],
-  async run(cli, [url = ''], options) {
-    const flags = new Flags(options)
-    const caCert = flags.text('ca-cert')
-    const body = {
-      URL: url === '-' ? (await readValueFile(url, cli.stdin)).trim() : url,
-      Name: flags.text('name'),
-      Format: flags.text('type'),
-      To: flags.list('to'),
-      From: flags.text('from'),
-      CA: typeof caCert === 'string' ? readTextFile(caCert) : undefined,
-    }
-    const { Name } = await cli.client().call('POST /alerts/create', { body })
-    cli.stdout.write(`${Name}\n`)
-    return 0
-  },
-}
-
-const TARGET_FIELDS: Fields<AlertTarget> = {
-  Name: ['NAME', ({ Name }) => Name],
-  Type: ['TYPE', ({ Format }) => Format],
-  URL: ['SERVER', ({ URL }) => URL],
-  To: ['TO', ({ To }) => To.join()],
-  Error: ['ERROR', ({ Error }) => Error],
-}
-
-const ls: CommandSpec = {
-  name: 'ls',
-  aliases: ['list'],
-  help: 'List the targets of alerts',
-  options: [LIST_FORMAT],
-  async run(cli, _args, options) {
-    const format = options['format'] as string | undefined
-    const columns = '{{.Name}}\t{{.Type}}\t{{.URL}}\t{{.To}}\t{{.Error}}'
-    cli.stdout.write(
-      renderListing(await listTargets(cli), { fields: TARGET_FIELDS, columns, format, quiet: undefined }),
-    )
-    return 0
-  },
-}
-
-const rm: CommandSpec = {
-  name: 'rm',
-  aliases: ['remove'],
-  arguments: '<name...>',
-  help: 'Remove one or more targets',
-  run: (cli, names) =>
-    forEach(cli, names, async (name) => {
-      await cli.client().call('DELETE /alerts/{name}', { params: { name } })
-      cli.stdout.write(`${name}\n`)
-    }),
-}
-
-const test: CommandSpec = {
-  name: 'test',
-  arguments: '[name...]',
-  help: 'Send a test message to the named targets, or to all',
-  async run(cli, named) {
-    const names = named.length > 0 ? named : (await listTargets(cli)).map(({ Name }) => Name)
-    if (names.length === 0)
-      throw failedPrecondition('no-alert-target', 'there is no target: run "essaim alert add URL"')
-    return forEach(cli, names, async (name) => {
-      const reply = await cli.client().call('POST /alerts/{name}/test', { params: { name } })
-      if (reply.Error !== '') throw unavailable('alert-undelivered', `${name}: ${reply.Error}`)
-      cli.stdout.write(`${name}: sent\n`)
-    })
-  },
-}
-
-const alert: GroupSpec = { name: 'alert', help: 'Manage where alerts are sent', commands: [add, ls, rm, test] }
-
-export default [status, alert]
+export default [status]

@@ -212,7 +212,7 @@ class ClusterStatus {
 
   async #loadAlerts(nodeId: string, clusterId: string): Promise<Alerts> {
     const { clock, logger, configuration } = this.#basics
-    const { peers, swarm } = this.#needs
+    const { control, peers, swarm } = this.#needs
     const alerts = new (await import('../../monitoring/alerts/index.ts')).Alerts({
       clock,
       logger: logger.child({ part: 'alerts' }),
@@ -226,6 +226,8 @@ class ClusterStatus {
         const list = isFollower() ? undefined : await this.read(signal)
         return isFollower() ? undefined : list
       },
+      readReleases: (signal) =>
+        control.peekEndedReleases({}, AbortSignal.any([signal, AbortSignal.timeout(LEADER_TIMEOUT_MS)])),
     })
     await alerts.copies.load()
     return alerts

@@ -1,7 +1,8 @@
 /** Writes an alert in the form that each kind of target expects. Pure. Its text may quote a hostile container. */
-import type { AlertMessage, AlertNotice, Problem } from '../../shared/api-types/status.ts'
+import type { AlertMessage, AlertNotice, Problem, ReleaseNotice } from '../../shared/api-types/status.ts'
 import { formatRfc3339 } from '../../shared/base/units.ts'
-import type { DueMessage } from './ledger.ts'
+import type { DueAlert, DueMessage } from './ledger.ts'
+import type { ReleaseEntry } from './releases.ts'
 
 /** Discord refuses a longer message. */
 const DISCORD_MAX_LENGTH = 2_000
@@ -9,33 +10,42 @@ const DISCORD_MAX_LENGTH = 2_000
 const NTFY_MAX_BYTES = 4_095
 const CUT_MARK = '… (shortened)'
 const LISTED_SERVICES = 10
-const LISTED_PROBLEMS = 10
+const LISTED_NOTICES = 10
 
 /** A fault of a machine is the likely cause of other failures at the same time. A fault of a plain container is not. */
 const isOfMachine = ({ Subject, Kind }: Problem): boolean =>
   Subject.Type === 'node' && Kind !== 'crash-loop' && Kind !== 'out-of-memory'
-const rank = ({ alert: { problem } }: DueMessage): number =>
+const rank = ({ alert: { problem } }: DueAlert): number =>
   (problem.Severity === 'critical' ? 0 : 2) + (isOfMachine(problem) || problem.Subject.Type === 'cluster' ? 0 : 1)
 
 /**
- * Returns one message about problems that have all begun, or all ended.
+ * Returns one message about problems that have all begun, about problems that have all ended, or about releases.
  *
  * @throws Error if there are no alerts
  */
 export function toMessage(round: readonly DueMessage[], clusterId: string): AlertMessage {
-  const sorted = round.toSorted((a, b) => rank(a) - rank(b))
-  const Alerts = sorted.map((due) => toNotice(due, clusterId))
+  const sorted = round.filter((due) => due.state !== 'release').sort((a, b) => rank(a) - rank(b))
+  const releases = round.filter((due) => due.state === 'release').map(({ entry }) => toReleaseNotice(entry, clusterId))
+  const Alerts = [...sorted.map((due) => toNotice(due, clusterId)), ...releases.reverse()]
   const [first] = Alerts
   if (first === undefined) throw new Error('a message needs an alert')
   if (Alerts.length === 1) return { ...first, Alerts }
+  if (first.State === 'release') {
+    const lines = [`${Alerts.length} releases, the newest first:`, ...formatList(Alerts.map(({ Text }) => Text))]
+    return { ...first, Text: lines.join('\n'), Alerts }
+  }
   const problems = sorted.map(({ alert }) => alert.problem)
-  const listed = problems.slice(0, LISTED_PROBLEMS).map(({ Message }) => `- ${Message}`)
-  if (problems.length > LISTED_PROBLEMS) listed.push(`- and ${problems.length - LISTED_PROBLEMS} more.`)
+  const listed = formatList(problems.map(({ Message }) => Message))
   const lines =
     first.State === 'firing'
       ? [...formatHeadline(problems), ...listed, '"essaim status" has advice for each.']
       : [`Resolved: ${problems.length} problems.`, ...listed]
   return { ...first, Text: lines.join('\n'), Alerts }
+}
+
+function formatList(texts: readonly string[]): readonly string[] {
+  const more = texts.length > LISTED_NOTICES ? [`and ${texts.length - LISTED_NOTICES} more.`] : []
+  return [...texts.slice(0, LISTED_NOTICES), ...more].map((text) => `- ${text}`)
 }
 
 /** Names the fault of a machine, or else the reason that most problems share. */
@@ -53,7 +63,7 @@ function formatHeadline(problems: readonly Problem[]): readonly string[] {
   ]
 }
 
-function toNotice({ alert, state }: DueMessage, clusterId: string): AlertNotice {
+function toNotice({ alert, state }: DueAlert, clusterId: string): AlertNotice {
   const { id, problem, startedMs, endedMs } = alert
   const { Message, Advice, Services, Severity } = problem
   const more = Services.length > LISTED_SERVICES ? ` and ${Services.length - LISTED_SERVICES} more` : ''
@@ -72,6 +82,31 @@ function toNotice({ alert, state }: DueMessage, clusterId: string): AlertNotice 
     EndedAt: state === 'firing' ? null : formatRfc3339(endedMs),
     Problem: problem,
   }
+}
+
+function toReleaseNotice({ id, release, startedMs, endedMs }: ReleaseEntry, clusterId: string): AlertNotice {
+  return {
+    ID: id,
+    State: 'release',
+    Cluster: clusterId,
+    Text: formatRelease(release),
+    StartedAt: formatRfc3339(startedMs),
+    EndedAt: formatRfc3339(endedMs),
+    Problem: null,
+    Release: release,
+  }
+}
+
+function formatRelease({ Stack, Number, Outcome, RollbackTo, User, Commit, CommitSubject }: ReleaseNotice): string {
+  const outcome = {
+    deployed: 'is complete',
+    rollback: `is complete, as a rollback to release ${RollbackTo}`,
+    reverted: 'did not complete, and has rolled back',
+  }[Outcome]
+  // The suffix "-dirty" stays.
+  const shortCommit = Commit.replace(/^([\da-f]{12})[\da-f]+/, '$1')
+  const commit = Commit && ` Commit ${shortCommit}${CommitSubject ? `: ${CommitSubject}` : '.'}`
+  return `Release ${Number} of ${Stack}${User && ` by ${User}`} ${outcome}.${commit}`
 }
 
 export function createTestMessage(id: string, clusterId: string, nowMs: number): AlertMessage {

@@ -1,10 +1,12 @@
 /** Checks a new target of alerts. Pure. No message quotes a URL, because it contains a password. */
-import { AlertTarget } from '../../../proto/gen/objects.ts'
+import { AlertTarget, type AlertSubscription } from '../../../proto/gen/objects.ts'
 import { ALERT_FORMATS, type AlertCreateRequest, type AlertFormat } from '../../shared/api-types/status.ts'
 import { invalidArgument } from '../../shared/base/errors.ts'
 
 const MAX_URL_LENGTH = 2_000
 const MAX_RECIPIENTS = 20
+const MAX_STACKS = 100
+const STACK = /^[a-z\d][\w.-]{0,62}$/i
 const MAX_CA_LENGTH = 32 * 1_024
 const CERTIFICATE = /-----BEGIN CERTIFICATE-----[\w+/=\s]+-----END CERTIFICATE-----/g
 const ADDRESS = /^[^\s\p{Cc}@<>,;"]{1,64}@[\w.-]{1,253}$/u
@@ -13,14 +15,8 @@ const badField = (field: string, allowed: string): Error =>
   invalidArgument('bad-alert-target', `invalid ${field}: use ${allowed}`, { facts: { field } })
 
 /** @throws invalid-argument `bad-alert-target` */
-export function parseTarget({
-  URL: text = '',
-  Name = '',
-  Format = '',
-  To = [],
-  From = '',
-  CA = '',
-}: AlertCreateRequest): AlertTarget {
+export function parseTarget(request: AlertCreateRequest): AlertTarget {
+  const { URL: text = '', Name = '', Format = '', To = [], From = '', CA = '' } = request
   const url = text.length > MAX_URL_LENGTH ? null : URL.parse(text)
   if (url === null || !/^(http|smtp)s?:$/.test(url.protocol) || url.hostname === '')
     throw badField('URL', 'https://…, http://…, smtp://user:password@host:587 or smtps://user:password@host')
@@ -39,7 +35,21 @@ export function parseTarget({
   const caPem = CA.length > MAX_CA_LENGTH ? '' : (CA.match(CERTIFICATE) ?? []).join('\n')
   if (CA !== '' && caPem === '') throw badField('CA', 'certificates in PEM format, up to 32 kB')
   if (CA !== '' && url.protocol === 'http:') throw badField('CA', 'it only with an https, smtp or smtps URL')
-  return AlertTarget.create({ name: Name, format, url: url.href, recipients: To, sender: From || (To[0] ?? ''), caPem })
+  const subscription = parseSubscription(request)
+  if (subscription && format === 'heartbeat')
+    throw badField('Format', 'another one with stacks, a severity or releases, because a heartbeat gets no alerts')
+  const sender = From || (To[0] ?? '')
+  return AlertTarget.create({ name: Name, format, url: url.href, recipients: To, sender, caPem, subscription })
+}
+
+/** Returns undefined for the defaults, so that equal subscriptions are stored alike. */
+function parseSubscription(request: AlertCreateRequest): AlertSubscription | undefined {
+  const { Stacks = [], Severity: severity = 'warning', Releases: releases = false } = request
+  if (Stacks.length > MAX_STACKS || !Stacks.every((stack) => STACK.test(stack)))
+    throw badField('Stacks', `up to ${MAX_STACKS} names of stacks, such as shop`)
+  if (severity === 'none' && !releases) throw badField('Severity', 'none only for a target that gets releases')
+  if (Stacks.length === 0 && severity === 'warning' && !releases) return undefined
+  return { stacks: [...new Set(Stacks)].sort(), severity, releases }
 }
 
 function guessFormat({ protocol, hostname }: URL): AlertFormat {

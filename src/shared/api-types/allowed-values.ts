@@ -68,3 +68,7 @@ export type SeriesKind = (typeof SERIES_KINDS)[number]
 /** `heartbeat` gets no alerts. It is called every minute while the managers have a majority. */
 export const ALERT_FORMATS = ['json', 'slack', 'discord', 'ntfy', 'email', 'heartbeat'] as const
 export type AlertFormat = (typeof ALERT_FORMATS)[number]
+
+/** The lowest severity that a target of alerts gets. With `none`, it gets only releases. */
+export const ALERT_SEVERITIES = ['warning', 'critical', 'none'] as const
+export type AlertSeverity = (typeof ALERT_SEVERITIES)[number]

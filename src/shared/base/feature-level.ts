@@ -68,6 +68,9 @@ export const RETAINED_STACKS_LEVEL = 14
 /** From this level on, a backup of the cluster's state records a digest, so that later changes are noticed. */
 export const SAVED_CHANGES_LEVEL = 14
 
+/** From this level on, a target of alerts has a subscription. Earlier managers would drop it, and send everything. */
+export const ALERT_SUBSCRIPTIONS_LEVEL = 14
+
 /**
  * Checks that the cluster supports a feature. Code that sends a request to the leader may have to call this too: a
  * leader with an earlier build does not know the feature, and would drop it instead of refusing it.

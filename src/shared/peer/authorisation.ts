@@ -195,6 +195,7 @@ const CONTROL_CALLS: Readonly<Record<string, Readonly<Record<string, MethodRule>
     GetAlertSettings: reading(CONTROL),
     PeekProblems: LOCAL,
     PeekAlertSettings: LOCAL,
+    PeekEndedReleases: LOCAL,
     PeekSecretValues: LOCAL,
     AddAlertTarget: CONTROL,
     UpdateAlertTarget: CONTROL,

@@ -2,6 +2,7 @@
 import type { Node } from '../../../proto/gen/objects.ts'
 import type { ProblemList } from '../../../proto/gen/status.ts'
 import { CONDITIONS, findBlockingCondition, listConditions, type ConditionKind } from '../causes/conditions.ts'
+import { EVERY_STACK } from './alert-targets.ts'
 import { createFinding, toNodeSubject, type ProblemFinding } from './finding.ts'
 
 const toProblemId = (node: Node, kind: ConditionKind): string => `${kind === 'disk-full' ? 'disk' : kind}/${node.id}`
@@ -39,7 +40,7 @@ export function listConditionCauses(node: Node | undefined): readonly string[] {
 export function withOwnCondition(list: ProblemList, node: Node): ProblemList {
   const [own] = findConditionProblems(node)
   if (own === undefined || list.problems.some(({ id }) => id === own.id)) return list
-  if (list.hasMajority) return { ...list, problems: [own, ...list.problems] }
+  if (list.hasMajority) return { ...list, problems: [{ ...own, stacks: [EVERY_STACK] }, ...list.problems] }
   // This replaces the finding about the lost majority. Only its id may cause an alert now.
   const message = `${own.message}, so its manager cannot change or replace anything, and services that write there may be down`
   return { ...list, problems: [{ ...own, id: `node/${node.id}`, message }] }

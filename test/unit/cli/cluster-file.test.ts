@@ -154,7 +154,11 @@ const STORED_FIELDS: Record<string, { readonly keys: Record<string, string>; rea
       sender: 'alerts.*.from',
       ca_pem: 'alerts.*.ca_cert',
     },
-    others: 'id name created_at_ms',
+    others: 'id name created_at_ms subscription subscribed_at_ms',
+  },
+  AlertSubscription: {
+    keys: { stacks: 'alerts.*.stacks', severity: 'alerts.*.severity', releases: 'alerts.*.releases' },
+    others: '',
   },
 }
 

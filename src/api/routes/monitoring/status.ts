@@ -6,11 +6,13 @@ import type {
   AlertCreateRequest,
   AlertFormat,
   AlertPlan,
+  AlertSeverity,
   AlertTestReply,
   ClusterStatus,
 } from '../../../shared/api-types/status.ts'
 import type { AlertTarget as ApiTarget, ProblemKind } from '../../../shared/api-types/status.ts'
 import { notFound } from '../../../shared/base/errors.ts'
+import { isDuplicate, requireTargetLevel } from '../../../shared/problems/alert-targets.ts'
 import { toApiProblem } from '../../../shared/problems/index.ts'
 import type { ControlClient } from '../../control-client.ts'
 import type { ApiRoute } from '../../route.ts'
@@ -101,6 +103,7 @@ export function toVisibleProblem(user: StoredUser | undefined, problem: Problem)
     detail: mayDeploy(user, stack) ? (problem.quote ?? '') : '',
     quote: undefined,
     covers: [],
+    stacks: [],
     services: problem.services.filter((service) => maySee(user, service.stack)),
   }
   if (isOwn || isOwnKey || isShared) return visible
@@ -115,7 +118,8 @@ function toForeignFault(problem: Problem): Problem | undefined {
   return { ...problem, subject, message, advice: 'Ask an admin to run "essaim status"' }
 }
 
-function toApiTarget({ name, format, url, recipients, sender, caPem }: AlertTarget, error: string): ApiTarget {
+function toApiTarget(target: AlertTarget, error: string): ApiTarget {
+  const { name, format, url, recipients, sender, caPem, subscription } = target
   const { protocol, host } = new URL(url)
   return {
     Name: name,
@@ -124,6 +128,9 @@ function toApiTarget({ name, format, url, recipients, sender, caPem }: AlertTarg
     To: recipients,
     From: sender,
     CA: caPem,
+    Stacks: subscription?.stacks ?? [],
+    Severity: (subscription?.severity ?? 'warning') as AlertSeverity,
+    Releases: subscription?.releases ?? false,
     Error: error,
   }
 }
@@ -135,15 +142,16 @@ async function list(ctx: Caller, deps: StatusRouteDeps): Promise<readonly ApiTar
 }
 
 async function create(ctx: RouteCall<'POST /alerts/create'>, deps: StatusRouteDeps): Promise<ApiTarget> {
-  const request = await deps.parseTarget(ctx.body)
+  const request = await parseRequest(ctx.body, deps, ctx.signal)
   const target = await deps.control.addAlertTarget(request, ctx.signal)
   deps.targetsChanged()
   return toApiTarget(target, '')
 }
 
 async function plan(ctx: RouteCall<'POST /alerts/{name}/plan'>, deps: StatusRouteDeps): Promise<AlertPlan> {
-  const { stored, next } = await parseChange(ctx, deps)
-  return { ...toApiTarget(next, ''), ChangesURL: next.url !== stored?.url }
+  const { stored, next, others } = await parseChange(ctx, deps)
+  const Duplicates = others.filter((each) => isDuplicate(each, next)).map(({ name }) => name)
+  return { ...toApiTarget(next, ''), ChangesURL: next.url !== stored?.url, Duplicates }
 }
 
 async function update(ctx: RouteCall<'POST /alerts/{name}/update'>, deps: StatusRouteDeps): Promise<ApiTarget> {
@@ -152,12 +160,31 @@ async function update(ctx: RouteCall<'POST /alerts/{name}/update'>, deps: Status
   return toApiTarget(target, '')
 }
 
+interface TargetChange {
+  readonly stored: AlertTarget | undefined
+  readonly next: AlertTarget
+  readonly others: readonly AlertTarget[]
+}
+
 async function parseChange(
   { params: { name }, body, signal }: RouteCall<'POST /alerts/{name}/update' | 'POST /alerts/{name}/plan'>,
   deps: StatusRouteDeps,
-): Promise<{ readonly stored: AlertTarget | undefined; readonly next: AlertTarget }> {
-  const stored = (await deps.control.getAlertSettings({}, signal)).targets.find((each) => each.name === name)
-  return { stored, next: await deps.parseTarget({ ...body, Name: name, URL: body.URL ?? stored?.url }) }
+): Promise<TargetChange> {
+  const { targets } = await deps.control.getAlertSettings({}, signal)
+  const stored = targets.find((each) => each.name === name)
+  const next = await parseRequest({ ...body, Name: name, URL: body.URL ?? stored?.url }, deps, signal)
+  return { stored, next, others: targets.filter((each) => each !== stored) }
+}
+
+/** Checks the feature level too, because a leader with an earlier build would drop a subscription. */
+async function parseRequest(
+  body: AlertCreateRequest,
+  deps: StatusRouteDeps,
+  signal: AbortSignal,
+): Promise<AlertTarget> {
+  const target = await deps.parseTarget(body)
+  requireTargetLevel(target, (await deps.control.getCluster({ reference: '' }, signal)).featureLevel)
+  return target
 }
 
 async function test(ctx: RouteCall<'POST /alerts/{name}/test'>, deps: StatusRouteDeps): Promise<AlertTestReply> {

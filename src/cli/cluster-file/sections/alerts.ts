@@ -7,10 +7,35 @@ import { withoutEmpty, type FileSection, type SettingStep } from '../section.ts'
 
 type AlertEntry = EntryOf<'alerts'>
 
-const FIELDS = createRenaming({ type: 'Format', url: 'URL', to: 'To', from: 'From', ca_cert: 'CA' })
+const FIELDS = createRenaming({
+  type: 'Format',
+  url: 'URL',
+  to: 'To',
+  from: 'From',
+  ca_cert: 'CA',
+  stacks: 'Stacks',
+  severity: 'Severity',
+  releases: 'Releases',
+})
 
-const toEntry = (target: AlertTarget & Partial<AlertPlan>): AlertEntry =>
-  withoutEmpty({ ...FIELDS.toKeys(target), url: describeCredential(true, target.ChangesURL) })
+interface PlannedTarget {
+  readonly plan: AlertPlan
+  /** Equal for entries with the same address and subscription. Undefined if the file lacks the URL. */
+  readonly identity: string | undefined
+  /** Undefined if the cluster has the target as the file wants it. */
+  readonly step: SettingStep | undefined
+}
+
+/** Leaves out the defaults. */
+function toEntry(target: AlertTarget & Partial<AlertPlan>): AlertEntry {
+  const { severity, releases, ...others } = FIELDS.toKeys(target)
+  return withoutEmpty({
+    ...others,
+    url: describeCredential(true, target.ChangesURL),
+    ...(severity !== 'warning' && { severity }),
+    ...(releases && { releases }),
+  })
+}
 
 async function read(cli: Cli): Promise<SectionOf<'alerts'>> {
   const targets = await cli.client().call('GET /alerts')
@@ -22,18 +47,35 @@ async function planTarget(
   Name: string,
   wanted: AlertEntry,
   present: AlertEntry | undefined,
-): Promise<readonly SettingStep[]> {
+): Promise<PlannedTarget> {
   if (present === undefined && wanted.url === undefined) throw refuse(`alerts.${Name} is new, so it needs a url`)
   const client = cli.client()
   const request = { params: { name: Name }, body: FIELDS.toFields(wanted) }
-  const next = toEntry(await inPlace(`alerts.${Name}`, client.call('POST /alerts/{name}/plan', request)))
-  const Fields = listDifferences(present, next)
-  if (Fields.length === 0) return []
+  const plan = await inPlace(`alerts.${Name}`, client.call('POST /alerts/{name}/plan', request))
+  const { Format, To, Stacks, Severity, Releases } = plan
+  const recipients = To.map((address) => address.toLowerCase()).sort()
+  const identity = wanted.url && JSON.stringify([wanted.url, Format, recipients, Stacks, Severity, Releases])
+  const Fields = listDifferences(present, toEntry(plan))
+  if (Fields.length === 0) return { plan, identity, step: undefined }
   const run = (): Promise<unknown> =>
     present
       ? client.call('POST /alerts/{name}/update', request)
       : client.call('POST /alerts/create', { body: { ...request.body, Name } })
-  return [{ change: { Action: present ? 'update' : 'create', Kind: 'alert', Name, Fields }, run }]
+  const change = { Action: present ? 'update' : 'create', Kind: 'alert', Name, Fields } as const
+  return { plan, identity, step: { change, run } }
+}
+
+const isNew = ({ step }: PlannedTarget): boolean => step?.change.Action === 'create'
+
+/** The cluster would refuse such a target only after other changes have been made. */
+function refuseDuplicates(targets: readonly PlannedTarget[], pruned: readonly string[]): void {
+  const leaving = [...pruned, ...targets.filter(({ step }) => step).map(({ plan }) => plan.Name)]
+  for (const { plan, identity } of targets.filter(isNew)) {
+    const inFile = targets.find((other) => other.plan !== plan && other.identity === identity)
+    const twin = inFile?.plan.Name ?? plan.Duplicates.find((name) => !leaving.includes(name))
+    if (twin !== undefined)
+      throw refuse(`alerts.${plan.Name} would send the same messages to the same address as ${twin}; keep one of them`)
+  }
 }
 
 export const alerts: FileSection<'alerts'> = {
@@ -42,13 +84,17 @@ export const alerts: FileSection<'alerts'> = {
     const { cli } = context
     const present = await read(cli)
     const stored = new Map(Object.entries(present))
-    const steps: SettingStep[] = []
+    const targets: PlannedTarget[] = []
     for (const [name, entry] of Object.entries(wanted))
-      steps.push(...(await planTarget(cli, name, entry, stored.get(name))))
-    const removals = listPruned(present, wanted, 'alerts', context).map((Name): SettingStep => ({
+      targets.push(await planTarget(cli, name, entry, stored.get(name)))
+    const pruned = listPruned(present, wanted, 'alerts', context)
+    refuseDuplicates(targets, pruned)
+    const removals = pruned.map((Name): SettingStep => ({
       change: { Action: 'remove', Kind: 'alert', Name },
       run: () => cli.client().call('DELETE /alerts/{name}', { params: { name: Name } }),
     }))
-    return [...steps, ...removals]
+    // New targets come last, because they may take the place of others.
+    const toSteps = (some: readonly PlannedTarget[]): readonly SettingStep[] => some.flatMap(({ step }) => step ?? [])
+    return [...toSteps(targets.filter((each) => !isNew(each))), ...removals, ...toSteps(targets.filter(isNew))]
   },
 }

@@ -9,12 +9,17 @@ import {
   type Service,
   type Task,
 } from '../../../../proto/gen/objects.ts'
-import { FaultReport, type ProblemList, type ProblemsRequest, type SecretValues } from '../../../../proto/gen/status.ts'
+import {
+  FaultReport,
+  type EndedReleases,
+  type ProblemList,
+  type ProblemsRequest,
+  type SecretValues,
+} from '../../../../proto/gen/status.ts'
 import { formatOptions, grantsOf, isStackAccount, listMisfits } from '../../../shared/access/index.ts'
 import { containerName } from '../../../shared/service-spec/templates.ts'
 import type { Clock } from '../../../shared/base/clock.ts'
 import { readDate } from '../../../shared/base/dates.ts'
-import { alreadyExists, invalidArgument, notFound, resourceExhausted } from '../../../shared/base/errors.ts'
 import { formatError, type Faults } from '../../../shared/base/faults.ts'
 import { newClusterObjectId } from '../../../shared/base/ids.ts'
 import type { Random } from '../../../shared/base/random.ts'
@@ -53,9 +58,9 @@ import { findRivalTask, isHeldByProxy, listAwaitedPorts, listRivals } from '../.
 import type { RaftNode } from '../../raft/contract.ts'
 import { findRouteConflicts } from '../../http-routes/route-conflicts.ts'
 import { effectiveMode } from '../../facts/service-state.ts'
-import type { ReadView, Store, WriteView } from '../../store/contract.ts'
+import type { ReadView, Store } from '../../store/contract.ts'
 import { findShadowed } from '../../backup/coverage.ts'
-import { computeOverview, isReadOnly, toBackupFacts } from '../../backup/index.ts'
+import { computeOverview, toBackupFacts } from '../../backup/index.ts'
 import { listSharingServers } from '../../volumes/databases.ts'
 import { parseBackupPolicy } from '../../backup/policy.ts'
 import { listSplitVolumes } from '../../volumes/directories.ts'
@@ -63,7 +68,10 @@ import { listWaitingFailovers } from '../../volumes/failovers.ts'
 import { isSpared } from '../../volumes/moves.ts'
 import { listOnlyCopies } from '../../volumes/status.ts'
 import { listAllCredentials } from '../access/credentials.ts'
+import { withAffectedStacks } from './affected-stacks.ts'
+import { addTarget, listActiveTargets, listTargets, removeTarget, updateTarget } from './alert-targets.ts'
 import { listCrowdedServices } from './crowded-services.ts'
+import { listEndedReleases } from './ended-releases.ts'
 import { toCheckedFault } from './fault-facts.ts'
 import { listJoinedMembers } from './joined-members.ts'
 import { listSecretLines } from '../redact.ts'
@@ -83,8 +91,6 @@ interface StatusComponents {
 
 export type StatusHandlers = ReturnType<typeof createStatusHandlers>
 
-const MAX_TARGETS = 20
-
 export function createStatusHandlers(components: StatusComponents) {
   const { store, clock, random } = components
   const getProblems = async (request: ProblemsRequest): Promise<ProblemList> =>
@@ -94,76 +100,18 @@ export function createStatusHandlers(components: StatusComponents) {
     peekProblems: getProblems,
     getAlertSettings: async (): Promise<AlertSettings> => ({ targets: store.view(listTargets) }),
     peekAlertSettings: async (): Promise<AlertSettings> => ({ targets: store.view(listActiveTargets) }),
+    peekEndedReleases: async (): Promise<EndedReleases> => ({ releases: store.view(listEndedReleases) }),
     peekSecretValues: async (): Promise<SecretValues> => ({ values: store.view(listSecretLines) }),
 
     addAlertTarget: (request: AlertTarget): Promise<AlertTarget> =>
-      store.update((view) => {
-        requireUrl(request)
-        const targets = listTargets(view)
-        const name = chooseName(targets, request)
-        const target = { ...request, name, id: newClusterObjectId(random), createdAtMs: readDate(clock).earliestMs }
-        writeTargets(view, [...targets, target])
-        return target
-      }),
-
+      store.update((view) => addTarget(view, request, newClusterObjectId(random), readDate(clock).earliestMs)),
     updateAlertTarget: (request: AlertTarget): Promise<AlertTarget> =>
-      store.update((view) => {
-        requireUrl(request)
-        const { id, createdAtMs } = findTarget(view, request.name)
-        const target = { ...request, id, createdAtMs }
-        writeTargets(
-          view,
-          listTargets(view).map((each) => (each.id === id ? target : each)),
-        )
-        return target
-      }),
-
-    removeAlertTarget: ({ reference }: RemoveRequest): Promise<object> =>
-      store.update((view) => {
-        const { id } = findTarget(view, reference)
-        writeTargets(
-          view,
-          listTargets(view).filter((each) => each.id !== id),
-        )
-        return {}
-      }),
+      store.update((view) => updateTarget(view, request, readDate(clock).earliestMs)),
+    async removeAlertTarget({ reference }: RemoveRequest): Promise<object> {
+      await store.update((view) => removeTarget(view, reference))
+      return {}
+    },
   }
-}
-
-const listTargets = (view: ReadView): readonly AlertTarget[] => view.cluster()?.alerts?.targets ?? []
-
-function findTarget(view: ReadView, name: string): AlertTarget {
-  const target = listTargets(view).find((each) => each.name === name)
-  if (target !== undefined) return target
-  throw notFound('no-such-alert-target', `alert target ${name} not found; "essaim alert ls" lists them`)
-}
-
-/** A stored target without a URL would also break the command that lists the targets. */
-function requireUrl({ url }: AlertTarget): void {
-  if (!URL.canParse(url)) throw invalidArgument('bad-alert-target', 'the URL of the alert target is invalid')
-}
-
-/** A restored cluster may be a drill. Its heartbeat would hide that the real cluster is dead. */
-const listActiveTargets = (view: ReadView): readonly AlertTarget[] =>
-  listTargets(view).filter(({ format }) => format !== 'heartbeat' || !isReadOnly(view))
-
-function writeTargets(view: WriteView, targets: readonly AlertTarget[]): void {
-  const cluster = view.cluster()
-  if (targets.length > MAX_TARGETS)
-    throw resourceExhausted('too-many-alert-targets', `a cluster can have ${MAX_TARGETS} alert targets; remove one`)
-  if (cluster) view.update('cluster', { ...cluster, alerts: { targets } })
-}
-
-function chooseName(targets: readonly AlertTarget[], { name, format }: AlertTarget): string {
-  const taken = new Set(targets.map((target) => target.name))
-  if (taken.has(name))
-    throw alreadyExists(
-      'alert-target-exists',
-      `alert target ${name} already exists; remove it, or choose another --name`,
-    )
-  let chosen = name || format
-  for (let number = 2; taken.has(chosen); number += 1) chosen = `${format}${number}`
-  return chosen
 }
 
 function findTakenPort(view: ReadView, service: Service): TakenPort | undefined {
@@ -195,7 +143,7 @@ function listProblems(view: ReadView, components: StatusComponents, request: Pro
     newerImages: checks.list('newer images', () => components.listNewerImages?.(view) ?? []),
   }
   // This comes last, because it also reports the checks that have failed.
-  const problems = findProblems(facts, checks)
+  const problems = withAffectedStacks(view, findProblems(facts, checks), checks)
   const stacks = services.map(({ service }) => ownerOf(service.spec?.annotations?.labels))
   const isPartial = checks.faults.some(({ objectType }) => objectType === '')
   return { ...notes, problems, hasMajority, nodes: nodes.size, stacks, isPartial }

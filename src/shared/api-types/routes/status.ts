@@ -1,6 +1,6 @@
 /** Problems and alerts. */
 import * as z from 'zod/mini'
-import { ALERT_FORMATS } from '../allowed-values.ts'
+import { ALERT_FORMATS, ALERT_SEVERITIES } from '../allowed-values.ts'
 import { FLAG, INTEGER, TEXT, TEXTS, TIME, type Infer, type RouteTable } from './declaration.ts'
 
 export const ProblemKind = z.enum([
@@ -148,6 +148,17 @@ export const ClusterStatus = z.object({
 })
 export type ClusterStatus = Infer<typeof ClusterStatus>
 
+/** What a target gets. Managers of version 0.7 neither return nor read these fields. */
+export const AlertSubscription = z.object({
+  /** Only what affects these stacks, which need not exist yet. Default: everything. */
+  Stacks: z.optional(TEXTS),
+  /** The lowest severity of problems. Default: `warning`. With `none`, the target gets only releases. */
+  Severity: z.optional(z.enum(ALERT_SEVERITIES)),
+  /** The target also gets each completed release and rollback. */
+  Releases: z.optional(z.boolean()),
+})
+export type AlertSubscription = Infer<typeof AlertSubscription>
+
 export const AlertCreateRequest = z.object({
   /** `https://…`, `http://…`, or `smtp[s]://user:password@host:port`. */
   URL: z.optional(TEXT),
@@ -161,6 +172,7 @@ export const AlertCreateRequest = z.object({
   From: z.optional(TEXT),
   /** The PEM of an authority that is trusted for this target, in addition to the public ones. */
   CA: z.optional(TEXT),
+  ...AlertSubscription.shape,
 })
 export type AlertCreateRequest = Infer<typeof AlertCreateRequest>
 
@@ -172,12 +184,18 @@ export const AlertTarget = z.object({
   To: TEXTS,
   From: z.optional(TEXT),
   CA: z.optional(TEXT),
+  ...AlertSubscription.shape,
   /** Why the last message did not arrive, or ''. */
   Error: TEXT,
 })
 export type AlertTarget = Infer<typeof AlertTarget>
 
-export const AlertPlan = z.object({ ...AlertTarget.shape, ChangesURL: FLAG })
+export const AlertPlan = z.object({
+  ...AlertTarget.shape,
+  ChangesURL: FLAG,
+  /** The names of the other targets that get the same messages at the same address. */
+  Duplicates: TEXTS,
+})
 export type AlertPlan = Infer<typeof AlertPlan>
 
 export const AlertTestReply = z.object({
@@ -193,7 +211,7 @@ export const STATUS_ROUTES = {
   'POST /system/support-bundle': { role: 'admin', long: true, download: 'text/plain' },
   /** Lists the targets of alerts. */
   'GET /alerts': { role: 'admin', reply: z.array(AlertTarget) },
-  /** Adds a target of alerts. */
+  /** Adds a target of alerts. If the cluster has this target already, returns that one. */
   'POST /alerts/create': { role: 'admin', body: AlertCreateRequest, status: 201, reply: AlertTarget },
   /** Replaces the settings of a target. Only a `URL` that is absent keeps its value. */
   'POST /alerts/{name}/update': { role: 'admin', body: AlertCreateRequest, reply: AlertTarget },

@@ -20,9 +20,22 @@ export const LEDGER = z.object({
       problem: z.looseObject({ ID: z.string(), Subject: z.looseObject({}), Services: TEXTS }),
       startedMs: z.number(),
       endedMs: z.number(),
+      stacks: z.optional(TEXTS),
       sent: TEXTS,
     }),
   ),
+  releases: z.optional(
+    listOf(
+      z.object({
+        id: z.string(),
+        release: z.looseObject({ Stack: z.string() }),
+        startedMs: z.number(),
+        endedMs: z.number(),
+        sent: TEXTS,
+      }),
+    ),
+  ),
+  releasesSinceMs: z.optional(z.number()),
   attempts: z.record(z.string(), z.object({ atMs: z.number(), error: z.string() })),
 })
 

@@ -97,6 +97,10 @@ test('an invalid alert target is refused with the name of the field', () => {
     ['To', { URL: 'smtp://a', To: ['a@b\r\nBcc: c@d'] }],
     ['CA', { URL: 'https://a', CA: 'ca.pem' }],
     ['From', { URL: 'http://a', From: 'a@b' }],
+    ['Stacks', { URL: 'http://a', Stacks: ['*'] }],
+    ['Stacks', { URL: 'http://a', Stacks: [''] }],
+    ['Severity', { URL: 'http://a', Severity: 'none' }],
+    ['Format', { URL: 'http://a', Format: 'heartbeat', Stacks: ['shop'] }],
   ]
   for (const [field, request] of requests)
     assert.throws(() => parseTarget(request), { code: 'bad-alert-target', facts: { field } })
@@ -118,7 +122,7 @@ function createManager(t: TestContext, receiver: AlertReceiver, ids = ['p']) {
   const peers = { managers: () => [], call: () => Promise.reject(new Error('there is one manager')) }
   const components = { clock, file, peers, logger: silentLogger, nodeId: 'm1', clusterId: 'c', delayMs: 4_000 }
   async function restartAndRun(rounds: number): Promise<string> {
-    const alerts = new Alerts({ ...components, readProblems: async () => list })
+    const alerts = new Alerts({ ...components, readProblems: async () => list, readReleases: () => assert.fail() })
     await alerts.copies.load()
     for (let round = 0; round < rounds; round += 1) {
       await clock.advance(1_000)

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { AlertTarget } from '../../../../proto/gen/objects.ts'
+import { AlertTarget, type AlertSubscription } from '../../../../proto/gen/objects.ts'
 import { EMPTY_LEDGER, listDueMessages, mergeLedgers, observe } from '../../../../src/monitoring/alerts/ledger.ts'
 import type { Alert, ProblemDurations } from '../../../../src/monitoring/alerts/ledger.ts'
 import type { Problem } from '../../../../src/shared/api-types/status.ts'
@@ -8,6 +8,7 @@ import type { Problem } from '../../../../src/shared/api-types/status.ts'
 const TARGET = AlertTarget.create({ id: 't', name: 'hook' })
 const PROBLEM = { ID: 'p', Severity: 'warning', Subject: { Type: 'node' } } as Problem
 const ALERT: Alert = { id: 'a', problem: PROBLEM, startedMs: 1, endedMs: 0, sent: [] }
+const PLAIN = { isHidden: () => false, stacksOf: () => [] }
 
 /**
  * Plays one round of 15 s for each character, and returns the messages as `round:id:state`. `w` is a warning, `C` is
@@ -20,6 +21,7 @@ function play(rounds: string): readonly string[] {
     ;({ alerts, durations } = observe(alerts, mark === '!' ? new Map() : durations, {
       problems: '.?'.includes(mark) ? [] : [{ ...PROBLEM, Severity: mark === 'C' ? 'critical' : 'warning' }],
       isHidden: () => mark === '?',
+      stacksOf: () => [],
       elapsedMs: 15_000,
       nowMs: 1e9 + round * 15_000,
       delayMs: 60_000,
@@ -52,7 +54,7 @@ test('the first alert takes along the problems that began a little later, but no
   const problems = ['first', 'later', 'new'].map((ID) => ({ ...PROBLEM, ID }))
   const begun = (...seconds: number[]): readonly string[] => {
     const seen = new Map(problems.map(({ ID }, at) => [ID, { presentMs: (seconds[at] ?? 0) * 1_000, absentMs: 0 }]))
-    const observation = { isHidden: () => false, elapsedMs: 0, nowMs: 1e9, delayMs: 60_000, createId: () => 'a' }
+    const observation = { ...PLAIN, elapsedMs: 0, nowMs: 1e9, delayMs: 60_000, createId: () => 'a' }
     return observe([], seen, { ...observation, problems }).alerts.map(({ problem }) => problem.ID)
   }
   assert.deepEqual([begun(55, 40, 10), begun(60, 45, 15)], [[], ['first', 'later']])
@@ -66,7 +68,7 @@ test('many problems of one stack send few alerts, and silence neither other stac
   const problem = (ID: string, Type: string, Stack = '') =>
     ({ ID, Severity: 'critical', Subject: { Type }, Stack }) as Problem
   const many = (stack: string) => Array.from({ length: 600 }, (_, at) => problem(`${stack}${at}`, 'service', stack))
-  const observation = { isHidden: () => false, elapsedMs: 1, nowMs: 1, delayMs: 1, createId: () => 'a' }
+  const observation = { ...PLAIN, elapsedMs: 1, nowMs: 1, delayMs: 1, createId: () => 'a' }
   const observeTwice = (before: readonly Alert[], problems: readonly Problem[]): readonly Alert[] => {
     const { durations } = observe(before, new Map(), { ...observation, problems })
     return observe(before, durations, { ...observation, problems }).alerts
@@ -93,4 +95,46 @@ test('two ledgers of alerts merge to the same result in both orders, and lose no
   const right = { alerts: [{ ...ALERT, endedMs: 7, sent: ['y'] }], attempts: { t: { atMs: 2, error: '' } } }
   const expected = { alerts: [{ ...ALERT, endedMs: 7, sent: ['x', 'y'] }], attempts: right.attempts }
   assert.deepEqual([mergeLedgers(left, right, 9), mergeLedgers(right, left, 9)], [expected, expected])
+})
+
+const subscribe = (subscription: Partial<AlertSubscription>, subscribedAtMs?: number): AlertTarget =>
+  AlertTarget.create({ ...TARGET, subscription: { severity: 'warning', ...subscription }, subscribedAtMs })
+const listStates = (alert: Alert, target: AlertTarget): readonly string[] =>
+  listDueMessages([alert], target).map(({ state }) => state)
+
+test('a target gets only the alerts of its stacks and its severity', () => {
+  const gets = (subscription: Partial<AlertSubscription>, Severity: Problem['Severity'], ...stacks: string[]) =>
+    listStates({ ...ALERT, problem: { ...PROBLEM, Severity }, stacks }, subscribe(subscription)).length > 0
+  const pager = { stacks: ['blog', 'shop'], severity: 'critical' }
+  assert.ok(gets(pager, 'critical', 'shop', 'staging'))
+  assert.ok(gets(pager, 'critical', '*'))
+  assert.ok(gets({ stacks: ['shop'] }, 'warning', 'shop'))
+  assert.ok(gets({ severity: 'critical' }, 'critical'))
+  assert.ok(!gets(pager, 'critical', 'staging'))
+  assert.ok(!gets(pager, 'critical'))
+  assert.ok(!gets(pager, 'warning', 'shop'))
+  assert.ok(!gets({ severity: 'none', releases: true }, 'critical', '*'))
+})
+
+test('an alert remembers the stacks that have left its node before it began, and those that arrive later', () => {
+  let state = { alerts: [] as readonly Alert[], durations: new Map() as ProblemDurations }
+  const seen = [['shop'], [], [], ['blog'], []].map((stacks) => {
+    const observation = { ...PLAIN, elapsedMs: 1, nowMs: 9, delayMs: 2, createId: () => 'a', stacksOf: () => stacks }
+    state = observe(state.alerts, state.durations, { ...observation, problems: [PROBLEM] })
+    return state.alerts[0]?.stacks
+  })
+  assert.deepEqual(seen, [undefined, undefined, ['shop'], ['blog', 'shop'], ['blog', 'shop']])
+  const stale = { ...EMPTY_LEDGER, alerts: [{ ...ALERT, stacks: ['bank'] }] }
+  const [merged] = mergeLedgers({ ...EMPTY_LEDGER, ...state }, stale, 9).alerts
+  assert.deepEqual(merged?.stacks, ['bank', 'blog', 'shop'])
+})
+
+test('the recovery reaches exactly the targets that got the alert, whatever they have subscribed to since', () => {
+  const ended = { ...ALERT, stacks: ['shop'], endedMs: 5 }
+  const told = { ...ended, sent: ['t/warning'] }
+  assert.deepEqual(listStates(told, subscribe({ stacks: ['blog'], severity: 'critical' }, 3)), ['resolved'])
+  assert.deepEqual(listStates(ended, subscribe({ stacks: ['blog'] })), [])
+  assert.deepEqual(listStates(ended, subscribe({ stacks: ['shop'] }, 9)), [])
+  // The end of an alert is dated back to when its problem was last seen.
+  assert.deepEqual(listStates(told, { ...TARGET, createdAtMs: 9 }), ['resolved'])
 })
