@@ -20,8 +20,8 @@ interface Applied {
 }
 
 /**
- * Steps for the host's namespace. The order is: removals, links, the steps of a sandbox, entries, rules, the rules of
- * containers, retractions.
+ * Steps for the host's namespace. The order is: removals, links, the steps of a sandbox, entries, rules, openings,
+ * the rules of containers, retractions.
  */
 export interface HostProgramme extends LinkProgramme {
   readonly rules: readonly KernelStep[]
@@ -274,8 +274,8 @@ export class Programmer {
       if (options.repair !== undefined) {
         await this.#kernel.run([...host.removals, ...host.links])
         await options.repair()
-        await this.#kernel.run([...host.entries, ...host.rules])
-      } else await this.#kernel.run([...host.removals, ...host.links, ...host.entries, ...host.rules])
+        await this.#kernel.run([...host.entries, ...host.rules, ...host.openings])
+      } else await this.#kernel.run([...host.removals, ...host.links, ...host.entries, ...host.rules, ...host.openings])
     } catch (thrown) {
       this.invalidate()
       throw thrown

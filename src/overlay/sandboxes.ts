@@ -85,6 +85,7 @@ export class Sandboxes {
       ...defaultRouteSteps(record.netnsPath, [], record.endpoints, nodeGateway(model)),
       ...host.entries,
       ...host.rules,
+      ...host.openings,
       ...container.steps,
       ...contactSteps(model, record),
       ...host.retractions,
@@ -252,6 +253,7 @@ export class Sandboxes {
       ...defaultRouteSteps(after.netnsPath, before.endpoints, after.endpoints, nodeGateway(model)),
       ...host.entries,
       ...host.rules,
+      ...host.openings,
       ...container.steps,
       ...host.retractions,
       ...fresh.flatMap((endpoint) => this.#announcementSteps(after, endpoint)),
@@ -329,6 +331,7 @@ export class Sandboxes {
         remove,
         ...host.links,
         ...host.entries,
+        ...host.openings,
         ...host.retractions,
       ])
       host.commit()

@@ -286,10 +286,8 @@ function tunnelSteps(name: string, after: TunnelPlan): KernelStep[] {
       mtu: after.mtu,
     },
     { do: 'link.change', ns: NS, change: { name, noAddressGeneration: true } },
-    { do: 'link.change', ns: NS, change: { name, master: after.bridge, up: true } },
+    { do: 'link.change', ns: NS, change: { name, master: after.bridge } },
     { do: 'port.flags', ns: NS, name, flags: TUNNEL_PORT },
-    // The alias is set last. A tunnel without it is incomplete and still floods packets.
-    { do: 'link.change', ns: NS, change: { name, alias: after.alias } },
   ]
 }
 
@@ -340,6 +338,11 @@ export interface LinkProgramme {
   readonly links: readonly KernelStep[]
   /** New entries. Some belong to ports of sandboxes, which must be created first. */
   readonly entries: readonly KernelStep[]
+  /**
+   * Sets new tunnels up. Other nodes may already send to them, and without the routes and rules, the host would forward
+   * those packets to its own network.
+   */
+  readonly openings: readonly KernelStep[]
   /** Deletions of entries. They run when no rule leads to these addresses any more. */
   readonly retractions: readonly KernelStep[]
 }
@@ -372,10 +375,8 @@ export function planLinks(
   if (before.wireguard !== undefined && after.wireguard === undefined) remove(WIREGUARD_LINK)
   const links: KernelStep[] = [...wireguardSteps(before.wireguard, after.wireguard), ...parentSteps(before, after)]
   for (const [name, bridge] of after.bridges) links.push(...bridgeSteps(name, before.bridges.get(name), bridge))
-  for (const [name, tunnel] of after.tunnels) {
-    const old = before.tunnels.get(name)
-    if (old === undefined || !sameTunnel(old, tunnel)) links.push(...tunnelSteps(name, tunnel))
-  }
+  const newTunnels = [...after.tunnels].filter(([name]) => !before.tunnels.has(name) || removedLinks.has(name))
+  for (const [name, tunnel] of newTunnels) links.push(...tunnelSteps(name, tunnel))
   for (const [name, bridge] of after.ports) {
     const old = before.ports.get(name)
     if (old !== undefined && old !== bridge)
@@ -389,6 +390,8 @@ export function planLinks(
     removals,
     links,
     entries: [...entries, ...peerAdditions(before.wireguard, after.wireguard)],
+    // The alias is set last, so that a tunnel without it counts as incomplete.
+    openings: newTunnels.map(([name, { alias }]) => ({ do: 'link.change', ns: NS, change: { name, up: true, alias } })),
     retractions: [...retractions, ...peerRemovals(before.wireguard, after.wireguard)],
   }
 }

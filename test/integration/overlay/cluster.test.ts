@@ -717,3 +717,19 @@ it("without anti-spoofing, the cluster's network works with neither `fib` nor a 
   assert.match(instructions, /\[ match name addrtype /)
   assert.doesNotMatch(instructions, /\[ fib |table bridge/)
 })
+
+it('a new tunnel passes no packet before its rules exist, also if the plane is killed in between', async (t) => {
+  const lab = new Lab(2)
+  t.after(() => lab.close())
+  const cluster = new Cluster(lab)
+  const host = cluster.host(1)
+  const program = (): Promise<unknown> => host.call('program', [cluster.state(1)])
+  await host.start({ dieBefore: 'forward.tunnel' })
+  await assert.rejects(program(), { code: 'ended' })
+  assert.match(host.sh('ip link show type vxlan'), /vx4096/)
+  assert.doesNotMatch(host.sh('ip link show up type vxlan'), /vx4096/)
+
+  await host.start()
+  await program()
+  assert.match(host.sh('ip link show up type vxlan'), /vx4096/)
+})

@@ -231,6 +231,7 @@ class Node {
     const bridge = input === undefined ? undefined : bridgeRuleset(input)
     if (bridge !== undefined) lines.push(...texts('host', changeText(planChange(this.#bridge, bridge))))
     this.#bridge = bridge
+    lines.push(...programme.openings.map(stepText))
     for (const sandbox of model.sandboxes) lines.push(...this.#container(model, sandbox))
     lines.push(...late)
     return lines.length === 0 ? 'nothing' : lines.join('\n')
