@@ -3,6 +3,7 @@
  * members to add it.
  */
 import path from 'node:path'
+import { computeBackoffMs, type BackoffSchedule } from '../../shared/base/backoff.ts'
 import { sleep, type Clock } from '../../shared/base/clock.ts'
 import {
   dataLoss,
@@ -41,8 +42,7 @@ import { removeDirectory } from '../node/remove-directory.ts'
 /** Timeout for one manager to add this one to the group. */
 const ADD_TIMEOUT_MS = 15_000
 /** Pause between attempts to be added to the Raft group. Attempts continue until essaimd stops the process. */
-const JOIN_RETRY_MS = 500
-const MAX_JOIN_RETRY_MS = 10_000
+const JOIN_BACKOFF: BackoffSchedule = { firstMs: 500, maxMs: 10_000 }
 
 /** The data that a manager needs to join the Raft group. */
 export interface GroupAdmission {
@@ -190,8 +190,7 @@ export class GroupEntry {
   async #joinGroup(): Promise<JoinReply> {
     const { clock, board, logger } = this.#components
     board.update({ phase: ManagerPhase.JOINING })
-    let pauseMs = JOIN_RETRY_MS
-    for (;;) {
+    for (let rounds = 1; ; rounds += 1) {
       for (const address of await otherManagersOf(this.#options.configuration)) {
         try {
           return await this.#askToJoin(address)
@@ -202,8 +201,7 @@ export class GroupEntry {
           board.update({ errorCode: error instanceof EssaimError ? error.code : 'internal', error: messageOf(error) })
         }
       }
-      await sleep(clock, pauseMs, this.#stopping)
-      pauseMs = Math.min(pauseMs * 2, MAX_JOIN_RETRY_MS)
+      await sleep(clock, computeBackoffMs(JOIN_BACKOFF, rounds), this.#stopping)
     }
   }
 

@@ -10,6 +10,7 @@ import type { ChildProcess } from 'node:child_process'
 import { mkdirSync, rmSync } from 'node:fs'
 import path from 'node:path'
 import type { Client } from '@grpc/grpc-js'
+import { computeBackoffMs, type BackoffSchedule } from '../../shared/base/backoff.ts'
 import { bestEffortSync } from '../../shared/base/best-effort.ts'
 import { endsWithin, sleep, sleepUnlessAborted, type Clock } from '../../shared/base/clock.ts'
 import { ignoreFailedRequest, messageOf, unavailable } from '../../shared/base/errors.ts'
@@ -47,8 +48,7 @@ const HUNG_AFTER_MS = 30_000
  */
 const START_TIMEOUT_MS = 60_000
 const LOG_CHECK_MS = 3_600_000
-const FIRST_BACKOFF_MS = 100
-const MAX_BACKOFF_MS = 10_000
+const RESTART_BACKOFF: BackoffSchedule = { firstMs: 100, maxMs: 10_000 }
 /** After a process has run this long, the backoff starts again at its first value. */
 const HEALTHY_AFTER_MS = 60_000
 /** The process itself ends after 4 s at the latest. */
@@ -219,13 +219,14 @@ export class ManagerSupervisor {
 
   async #superviseAll(file: string, forceNewCluster: boolean, signal: AbortSignal): Promise<void> {
     const { clock, logger } = this.#components
-    let backoffMs = FIRST_BACKOFF_MS
+    let starts = 0
     let force = forceNewCluster
     const ended = (): boolean => signal.aborted
     // The process may have exited while essaimd did not run.
     this.#takeCrashNote()
     while (!ended()) {
       const startedAtMs = clock.monotonicMs()
+      starts += 1
       try {
         await this.#adoptOrStart(file, force, signal)
         force = false
@@ -234,14 +235,13 @@ export class ManagerSupervisor {
       } catch (error) {
         if (ended()) return
         this.#failure = messageOf(error)
-        logger.warn({ error: this.#failure, backoffMs }, 'cannot start the manager process; retrying')
+        logger.warn({ error: this.#failure, starts }, 'cannot start the manager process; retrying')
       }
       if (ended()) return
       this.#takeCrashNote()
       this.#set(undefined)
-      if (clock.monotonicMs() - startedAtMs > HEALTHY_AFTER_MS) backoffMs = FIRST_BACKOFF_MS
-      await sleepUnlessAborted(clock, backoffMs, signal)
-      backoffMs = Math.min(backoffMs * 2, MAX_BACKOFF_MS)
+      if (clock.monotonicMs() - startedAtMs > HEALTHY_AFTER_MS) starts = 1
+      await sleepUnlessAborted(clock, computeBackoffMs(RESTART_BACKOFF, starts), signal)
     }
   }
 

@@ -5,6 +5,7 @@ import type { PlaceReport } from '../../../proto/gen/volumes.ts'
 import type { ContainerData } from '../../engine/contract.ts'
 import type { ContainerEngine } from '../../engine/index.ts'
 import { mayHang } from '../../runtime/file-jobs/index.ts'
+import { computeBackoffMs, type BackoffSchedule } from '../../shared/base/backoff.ts'
 import { sleep, type Clock } from '../../shared/base/clock.ts'
 import { SELF_UPGRADE_LABEL } from '../../shared/releases/database-upgrades.ts'
 import { failedPrecondition, messageOf } from '../../shared/base/errors.ts'
@@ -23,12 +24,8 @@ export interface GuardComponents {
   report(report: PlaceReport, signal: AbortSignal): Promise<unknown>
 }
 
-/**
- * The polling interval starts short, because a new server creates its files within seconds. It then doubles up to the
- * maximum below.
- */
-const FIRST_PAUSE_MS = 250
-const LONGEST_PAUSE_MS = 60_000
+/** The polling interval starts short, because a new server creates its files within seconds. */
+const POLL_BACKOFF: BackoffSchedule = { firstMs: 250, maxMs: 60_000 }
 
 /**
  * Wraps an executor with the database check and the reports of data locations.
@@ -155,12 +152,13 @@ function withReports(controller: TaskController, task: Task, components: GuardCo
 async function keepReporting(components: GuardComponents, task: Task, signal: AbortSignal): Promise<void> {
   const { clock, engine, logger } = components
   let reported: readonly DataPlace[] = []
-  for (let pauseMs = FIRST_PAUSE_MS; ; pauseMs = Math.min(pauseMs * 2, LONGEST_PAUSE_MS)) {
+  for (let polls = 1; ; polls += 1) {
+    const pauseMs = computeBackoffMs(POLL_BACKOFF, polls)
     try {
       const data = await engine.findData(containerName(task))
       const places = toPlaces(task, data)
       if (data.server === undefined && places.length === 0) return
-      if (pauseMs === LONGEST_PAUSE_MS || !isDeepStrictEqual(places, reported))
+      if (pauseMs === POLL_BACKOFF.maxMs || !isDeepStrictEqual(places, reported))
         await components.report({ taskId: task.id, places }, signal)
       reported = places
     } catch (error) {

@@ -1,4 +1,5 @@
 /** Decides how long a volume waits for its next periodic copy, and how long that may pause it. Pure. */
+import { computeBackoffMs, type BackoffSchedule } from '../../shared/base/backoff.ts'
 
 const HOUR_MS = 3_600_000
 export const COPY_PERIOD_MS = 5 * 60_000
@@ -11,6 +12,7 @@ const REST_FACTOR = 4
 /** Replaces `REST_FACTOR` for an unchanged volume. Scanning an idle volume gains nothing, so it gets less time. */
 const IDLE_REST_FACTOR = 300
 const MAX_BACKOFF_MS = 6 * HOUR_MS
+const FAILURE_BACKOFF: BackoffSchedule = { firstMs: 2 * COPY_PERIOD_MS, maxMs: MAX_BACKOFF_MS }
 /** Going through the names takes a third of this time on a quiet machine. Database clients tolerate the maximum. */
 const WALK = { msPerEntry: 0.01, maxMs: 10_000 }
 
@@ -37,7 +39,7 @@ export interface CopyOutcome {
  */
 export function computeIntervalMs({ isChanging, tookMs, costBytes, failures }: CopyOutcome, sharers: number): number {
   // The next attempt continues the failed one's copy, so it need not rest in proportion to that.
-  if (failures > 0) return tookMs + Math.min(COPY_PERIOD_MS * 2 ** failures, MAX_BACKOFF_MS)
+  if (failures > 0) return tookMs + computeBackoffMs(FAILURE_BACKOFF, failures)
   if (!isChanging) return Math.max(COPY_PERIOD_MS, Math.min(IDLE_REST_FACTOR * tookMs, MAX_BACKOFF_MS))
   const costMs = Math.min((costBytes * sharers) / NODE_BYTES_PER_MS, MAX_COST_WAIT_MS)
   return Math.max(COPY_PERIOD_MS, REST_FACTOR * tookMs, costMs)

@@ -11,6 +11,7 @@ import {
   type AcmeFailure,
   type AcmeSettings,
 } from '../../../proto/gen/objects.ts'
+import { computeBackoffMs, type BackoffSchedule } from '../../shared/base/backoff.ts'
 import { sleep, type Clock } from '../../shared/base/clock.ts'
 import { deadlineExceeded, EssaimError, hasCode, messageOf, unavailable } from '../../shared/base/errors.ts'
 import type { Logger } from '../../shared/base/logger.ts'
@@ -31,7 +32,7 @@ const NODES_LIMIT_MS = 15_000
 const NODES_POLL_MS = 50
 /** After this time with an undecided order, the attempt ends. The next one continues the order. */
 const DECISION_LIMIT_MS = 120_000
-const DECISION_POLL = { firstMs: 250, maxMs: 5_000 }
+const DECISION_POLL: BackoffSchedule = { firstMs: 250, maxMs: 5_000 }
 /** The least time before a failed challenge is submitted again (RFC 8555, 8.2). */
 const CHALLENGE_RETRY_MS = 10_000
 /** The reason for a failure quotes the reply of another server, so it is cut to this length. */
@@ -160,9 +161,9 @@ async function untilChanged(
   status: string,
 ): Promise<AcmeOrder> {
   const limitMs = clock.monotonicMs() + DECISION_LIMIT_MS
-  for (let pollMs = DECISION_POLL.firstMs; ; pollMs = Math.min(2 * pollMs, DECISION_POLL.maxMs)) {
+  for (let polls = 1; ; polls += 1) {
     const { retryAfterMs } = authority
-    const pauseMs = Math.max(pollMs, retryAfterMs)
+    const pauseMs = Math.max(computeBackoffMs(DECISION_POLL, polls), retryAfterMs)
     if (clock.monotonicMs() + pauseMs > limitMs)
       throw deadlineExceeded('acme-undecided', `the order is still ${status} at the authority`, {
         facts: { retryAfterMs },

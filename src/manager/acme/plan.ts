@@ -9,6 +9,7 @@ import type {
   AcmeFailure,
   AcmeSettings,
 } from '../../../proto/gen/objects.ts'
+import { computeBackoffMs, type BackoffSchedule } from '../../shared/base/backoff.ts'
 import { withoutWildcard } from '../../shared/syntax/domains.ts'
 import { directoryOf } from './settings.ts'
 import type { CertificateSource, DesiredOrder } from './desired-names.ts'
@@ -27,8 +28,8 @@ const ORDER_BURST = 250
  */
 const WORKER_ORDER_BURST = 50
 /** A name may fail five validations per hour. This backoff allows four attempts in the first hour. */
-const AFTER_REFUSAL = { firstMs: MINUTE_MS, factor: 4, maxMs: 6 * 60 * MINUTE_MS }
-const AFTER_INTERRUPTION = { firstMs: 2_000, factor: 2, maxMs: 10 * MINUTE_MS }
+const AFTER_REFUSAL: BackoffSchedule = { firstMs: MINUTE_MS, factor: 4, maxMs: 6 * 60 * MINUTE_MS }
+const AFTER_INTERRUPTION: BackoffSchedule = { firstMs: 2_000, maxMs: 10 * MINUTE_MS }
 
 export type CertificateStep =
   | { readonly kind: 'register' }
@@ -126,9 +127,9 @@ function cleaning(input: PlanInput): readonly Scheduled[] {
  */
 export function retryAtMs(failure: AcmeFailure | undefined, settings: AcmeSettings | undefined): number {
   if (!failure || (settings && failure.accountId !== directoryOf(settings))) return 0
-  const { firstMs, factor, maxMs } = failure.refused ? AFTER_REFUSAL : AFTER_INTERRUPTION
+  const backoff = failure.refused ? AFTER_REFUSAL : AFTER_INTERRUPTION
   const current = failure.settingsRevision === settings?.revision
-  const backoffMs = current ? Math.min(maxMs, firstMs * factor ** (failure.count - 1)) : 0
+  const backoffMs = current ? computeBackoffMs(backoff, failure.count) : 0
   return failure.atMs + Math.max(backoffMs, failure.retryAfterMs)
 }
 

@@ -3,6 +3,7 @@
  * is opened again, with growing pauses.
  */
 import type { RelayDown, RelayUp } from '../../../proto/gen/dispatcher.ts'
+import { computeBackoffMs, type BackoffSchedule } from '../../shared/base/backoff.ts'
 import type { Timer } from '../../shared/base/clock.ts'
 import { DelayAllowance } from '../../shared/base/delay-allowance.ts'
 import { channelPair, type Channel } from './channel.ts'
@@ -12,8 +13,7 @@ import { LeaderHub } from './leader/hub.ts'
 import type { RelayOutbox } from './relay-outbox.ts'
 import type { HeartbeatTimings } from './timings.ts'
 
-const RETRY_FIRST_MS = 50
-const RETRY_LAST_MS = 1_000
+const RECONNECT_BACKOFF: BackoffSchedule = { firstMs: 50, maxMs: 1_000 }
 
 export class RelayLink {
   readonly #components: DispatcherComponents
@@ -115,8 +115,8 @@ export class RelayLink {
     this.#channel = undefined
     this.#outbox.detach()
     this.#leaderlessSinceMs ??= this.#components.clock.monotonicMs()
-    const pauseMs = Math.min(RETRY_LAST_MS, RETRY_FIRST_MS * 2 ** this.#failures)
-    this.#failures = Math.min(this.#failures + 1, 10)
+    this.#failures += 1
+    const pauseMs = computeBackoffMs(RECONNECT_BACKOFF, this.#failures)
     this.#retry = this.#components.clock.after(pauseMs / 2 + this.#components.random.below(pauseMs / 2 + 1), () => {
       this.#retry = undefined
       this.#open()

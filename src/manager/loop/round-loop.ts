@@ -9,7 +9,8 @@
  * - A round that throws is repeated after a pause.
  * - If `follow` throws, or after `rebuild`, the loop starts again from the store.
  */
-import { Bulkhead, nextBackoffMs } from '../../shared/base/bulkhead.ts'
+import { computeBackoffMs, DEFAULT_BACKOFF } from '../../shared/base/backoff.ts'
+import { Bulkhead } from '../../shared/base/bulkhead.ts'
 import { sleepUnlessAborted, type Clock, type Timer } from '../../shared/base/clock.ts'
 import { EssaimError } from '../../shared/base/errors.ts'
 import { isBug, type FaultObject, type FaultSite } from '../../shared/base/faults.ts'
@@ -17,7 +18,7 @@ import type { Logger } from '../../shared/base/logger.ts'
 import { ChangeFeed } from '../store/change-feed.ts'
 import type { AttemptedWrite, Change, LeaderLoop, ReadView, Store } from '../store/contract.ts'
 
-/** Default pause after a failed round. Short enough not to be noticed, and long enough to cause no load. */
+/** Default pause after a failed round. It does not grow, because all objects of the loop wait for the next round. */
 const RETRY_MS = 200
 /** These errors are not logged: this manager is no longer the leader, and the loop will soon be stopped. */
 const LEADERSHIP_CODES = new Set(['not-leader', 'lost-leadership', 'no-quorum', 'raft-stopped'])
@@ -157,16 +158,16 @@ export abstract class RoundLoop implements LeaderLoop {
   }
 
   async #run(leading: AbortSignal): Promise<void> {
-    let pauseMs = 0
+    let starts = 0
     while (!leading.aborted) {
       const following = this.#startFollowing()
-      pauseMs = nextBackoffMs(following.aborted ? pauseMs : 0)
+      starts = following.aborted ? starts + 1 : 1
       while (!following.aborted) {
         if (this.#isRoundRequested) await this.#tryRound(following)
         else await new Promise<void>((resolve) => (this.#endIdle = resolve))
       }
       this.bulkhead.clear()
-      await sleepUnlessAborted(this.#clock, pauseMs, leading)
+      await sleepUnlessAborted(this.#clock, computeBackoffMs(DEFAULT_BACKOFF, starts), leading)
     }
   }
 

@@ -1,14 +1,14 @@
 /** Describes the task that a new task replaces, for the scheduler and the restart policy. Pure. */
 import { TaskState, type Task, type Task_Predecessor as Predecessor } from '../../../proto/gen/objects.ts'
+import { computeBackoffMs, type BackoffSchedule } from '../../shared/base/backoff.ts'
 import { findTaskCause } from '../../shared/causes/tasks.ts'
 import { MAX_TASK_BYTES } from '../placement/index.ts'
 import { shouldRun, mayRun, measureLifeMs, newestFirst, lackedRoom } from './task-life.ts'
 
 /** How long a task waits for the room that its predecessor lacked, before it starts anyway. Each kill doubles this. */
-const FIRST_BACKOFF_MS = 10_000
-const MAX_BACKOFF_MS = 5 * 60_000
+const ROOM_BACKOFF: BackoffSchedule = { firstMs: 10_000, maxMs: 5 * 60_000 }
 /** A task that has lasted this long starts a new count. */
-const BACKOFF_RESET_MS = 2 * MAX_BACKOFF_MS
+const BACKOFF_RESET_MS = 2 * ROOM_BACKOFF.maxMs
 /** A task that has run this long before its growth killed it has shown that its normal size fits. */
 const FIT_MS = 10_000
 /** After so many shorter runs in a row, the size at which it was killed counts as its need. */
@@ -48,5 +48,5 @@ export function countKills(failed: Task): Pick<Predecessor, 'kills' | 'usedBytes
 export const needsRoom = (task: Pick<Task, 'predecessor'>): boolean => (task.predecessor?.kills ?? 0) > 0
 
 export function roomBackoffMs({ kills }: Predecessor): number {
-  return Math.min(FIRST_BACKOFF_MS * 2 ** (kills - 1), MAX_BACKOFF_MS)
+  return computeBackoffMs(ROOM_BACKOFF, kills)
 }

@@ -3,6 +3,7 @@
  * `maxAttempts` + 1 tasks for this.
  */
 import { RestartCondition, TaskState, type Task, ProcessPhase } from '../../../proto/gen/objects.ts'
+import { computeBackoffMs, type BackoffSchedule } from '../../shared/base/backoff.ts'
 import { findRestartCondition, hasHadLastRun, isServer } from '../../shared/service-spec/process.ts'
 import {
   createdAtMs,
@@ -81,8 +82,7 @@ export function restartDelayMs(task: Task): number {
 /** A task that ran for less than this before its node was lost may be the cause. */
 const NODE_LOSS_WINDOW_MS = 2 * 60_000
 /** Long enough for the previous node to return, so that the managers keep their majority. */
-const FIRST_LOSS_DELAY_MS = 15_000
-const LAST_LOSS_DELAY_MS = 5 * 60_000
+const LOSS_BACKOFF: BackoffSchedule = { firstMs: 15_000, maxMs: 5 * 60_000 }
 
 /** Returns `Task.lost_nodes` for the replacement of a task whose node was lost. */
 export function countLostNodes(task: Task, nowMs: number): number {
@@ -94,5 +94,5 @@ export function countLostNodes(task: Task, nowMs: number): number {
 
 /** One lost node causes no delay. After the second in a row, the task could bring down one node after the other. */
 export function lostNodesDelayMs(lostNodes: number): number {
-  return lostNodes < 2 ? 0 : Math.min(FIRST_LOSS_DELAY_MS * 2 ** (lostNodes - 2), LAST_LOSS_DELAY_MS)
+  return lostNodes < 2 ? 0 : computeBackoffMs(LOSS_BACKOFF, lostNodes - 1)
 }

@@ -1,4 +1,5 @@
 /** Decides whether and when a container restarts after it has ended. Pure. */
+import { computeBackoffMs } from '../../shared/base/backoff.ts'
 
 export interface RestartDecisionInput {
   readonly policy: { readonly name: string; readonly maximumRetryCount: number }
@@ -27,7 +28,9 @@ export function decideRestart(input: RestartDecisionInput): RestartDecision {
 
 /** Returns the next delay of Docker's backoff. `lastDelayMs` is 0 before the first restart. */
 export function nextRestartDelayMs(ranMs: number, lastDelayMs: number): number {
-  return ranMs >= HEALTHY_RUN_MS || lastDelayMs === 0 ? FIRST_DELAY_MS : Math.min(lastDelayMs * 2, MAX_DELAY_MS)
+  if (ranMs >= HEALTHY_RUN_MS || lastDelayMs === 0) return FIRST_DELAY_MS
+  // The callers keep the last delay instead of a count, so the backoff continues from that.
+  return computeBackoffMs({ firstMs: lastDelayMs, maxMs: MAX_DELAY_MS }, 2)
 }
 
 function wantsRestart({ policy, exitCode, restartCount }: RestartDecisionInput): boolean {

@@ -4,6 +4,7 @@
  * A node that does not respond may still have the image. It may be busy, or it may have joined so recently that its
  * address is not known yet. Therefore the nodes are asked again after the registry has failed.
  */
+import { computeBackoffMs, type BackoffSchedule } from '../../shared/base/backoff.ts'
 import { sleep, type Clock } from '../../shared/base/clock.ts'
 import { dataLoss, hasClass, hasCode, messageOf, permissionDenied, unavailable } from '../../shared/base/errors.ts'
 import type { Logger } from '../../shared/base/logger.ts'
@@ -13,8 +14,7 @@ import type { Logger } from '../../shared/base/logger.ts'
  * and a new node's address reaches all nodes.
  */
 const RETRY_FOR_MS = 15_000
-const FIRST_PAUSE_MS = 250
-const LONGEST_PAUSE_MS = 2_000
+const RETRY_BACKOFF: BackoffSchedule = { firstMs: 250, maxMs: 2_000 }
 
 export interface ImageSources<T> {
   readonly clock: Clock
@@ -52,7 +52,8 @@ export async function fetchForTask<T>({ clock, signal, logger, fromNodes, fromRe
       { registry: messageOf(registry.error), reason: messageOf(nodesError) },
       'no node has provided the image; retrying',
     )
-  for (let pauseMs = FIRST_PAUSE_MS; isUnavailable(nodesError); pauseMs = Math.min(2 * pauseMs, LONGEST_PAUSE_MS)) {
+  for (let failures = 1; isUnavailable(nodesError); failures += 1) {
+    const pauseMs = computeBackoffMs(RETRY_BACKOFF, failures)
     if (clock.monotonicMs() + pauseMs > deadlineMs)
       throw unavailable('image-not-found-yet', `${messageOf(registry.error)}; ${messageOf(nodesError)}`, {
         cause: registry.error,

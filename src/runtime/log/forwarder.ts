@@ -7,6 +7,7 @@
  */
 import { closeSync, constants, openSync, readFileSync, writeSync } from 'node:fs'
 import { dirname } from 'node:path'
+import { computeBackoffMs, type BackoffSchedule } from '../../shared/base/backoff.ts'
 import { sleepUnlessAborted, type Clock } from '../../shared/base/clock.ts'
 import { untilDiskResponds } from '../../shared/base/disk-gate.ts'
 import { messageOf, systemErrorCode } from '../../shared/base/errors.ts'
@@ -66,8 +67,7 @@ class PositionFile {
   }
 }
 
-const FIRST_RETRY_MS = 250
-const LONGEST_RETRY_MS = 10_000
+const RETRY_BACKOFF: BackoffSchedule = { firstMs: 250, maxMs: 10_000 }
 
 export interface ForwardingOptions {
   readonly logPath: string
@@ -184,7 +184,7 @@ export class LogForwarder {
   /** Retries until the destination has accepted the message. Returns false when the forwarder was stopped before. */
   async #send(message: LogMessage): Promise<boolean> {
     const { open, clock, logger, logPath } = this.#options
-    for (let pauseMs = FIRST_RETRY_MS; !this.#stopped(); pauseMs = Math.min(pauseMs * 2, LONGEST_RETRY_MS)) {
+    for (let attempts = 1; !this.#stopped(); attempts += 1) {
       try {
         this.#target ??= await open()
         await this.#target.send(message)
@@ -192,10 +192,10 @@ export class LogForwarder {
       } catch (error) {
         this.#target?.close()
         this.#target = undefined
-        if (pauseMs === FIRST_RETRY_MS && !this.#stopped())
+        if (attempts === 1 && !this.#stopped())
           logger.warn({ log: logPath, reason: messageOf(error) }, 'cannot forward a log; retrying')
       }
-      await sleepUnlessAborted(clock, pauseMs, this.#stop.signal)
+      await sleepUnlessAborted(clock, computeBackoffMs(RETRY_BACKOFF, attempts), this.#stop.signal)
     }
     return false
   }

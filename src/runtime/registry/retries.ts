@@ -1,4 +1,5 @@
 /** Decides which failed requests to a registry are repeated, and when. */
+import { computeBackoffMs, DEFAULT_BACKOFF } from '../../shared/base/backoff.ts'
 import { sleep, type Clock } from '../../shared/base/clock.ts'
 import { EssaimError, hasCode } from '../../shared/base/errors.ts'
 import type { RegistryEndpoint } from './endpoints.ts'
@@ -12,8 +13,6 @@ const BROKEN_CONNECTION_DELAYS_MS = [50, 100]
 const LEAST_RATE_DELAY_MS = 250
 /** The time between two repeated requests to a registry that limits their rate. ECR Public allows one a second. */
 const TURN_MS = 1_100
-/** A transfer's delay after its first failure. It doubles with each further one: 1, 2, 4, 8 s. */
-const FIRST_TRANSFER_DELAY_MS = 1_000
 
 /** The server had accepted these connections. It may have closed an idle one just as it was used again. */
 const BROKEN_CONNECTIONS: readonly unknown[] = ['UND_ERR_SOCKET', 'ECONNRESET', 'EPIPE']
@@ -82,5 +81,5 @@ function isTemporary(error: unknown): error is EssaimError {
 export function transferDelayS(error: unknown, failures: number): number | undefined {
   const askedMs = error instanceof EssaimError ? retryAfterMs(error) : 0
   if ((error instanceof EssaimError && !error.retryable) || askedMs > RETRY_FOR_MS) return undefined
-  return Math.ceil(Math.max(askedMs, FIRST_TRANSFER_DELAY_MS * 2 ** (failures - 1)) / 1_000)
+  return Math.ceil(Math.max(askedMs, computeBackoffMs(DEFAULT_BACKOFF, failures)) / 1_000)
 }

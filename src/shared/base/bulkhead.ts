@@ -7,18 +7,11 @@
  * - call `forget` when the object is removed, unless the retry finds that out and succeeds
  * - call `clear` when the part stops
  */
-import type { Clock, Timer } from './clock.ts'
+import { DEFAULT_BACKOFF } from './backoff.ts'
+import type { Clock } from './clock.ts'
 import { isSystemError } from './errors.ts'
 import type { FaultObject, Faults } from './faults.ts'
-
-/** The backoff doubles from the first value to the second. */
-const FIRST_BACKOFF_MS = 1_000
-const LONGEST_BACKOFF_MS = 30_000
-
-/** Returns the pause that follows one of `pauseMs`. For 0, it returns the first pause. */
-export function nextBackoffMs(pauseMs: number): number {
-  return Math.min(Math.max(2 * pauseMs, FIRST_BACKOFF_MS), LONGEST_BACKOFF_MS)
-}
+import { KeyedRetry } from './keyed-retry.ts'
 
 export interface BulkheadOptions {
   /** See `FaultSite.part`. */
@@ -36,23 +29,16 @@ export interface Pass {
   end(): void
 }
 
-interface Failed {
-  readonly object: FaultObject
-  backoffMs: number
-  timer?: Timer
-}
-
 export class Bulkhead {
-  readonly #clock: Clock
   readonly #faults: Faults
   readonly #options: BulkheadOptions
   /** By the id of the object. */
-  readonly #failed = new Map<string, Failed>()
+  readonly #failed: KeyedRetry<FaultObject>
 
   constructor({ clock, faults }: { readonly clock: Clock; readonly faults: Faults }, options: BulkheadOptions) {
-    this.#clock = clock
     this.#faults = faults
     this.#options = options
+    this.#failed = new KeyedRetry(clock, DEFAULT_BACKOFF, (object) => this.#retry(object))
   }
 
   /**
@@ -98,24 +84,18 @@ export class Bulkhead {
   /** Records that the work on the object has failed because of a bug, and schedules its retry. */
   fail(object: FaultObject, error: unknown): void {
     this.#faults.record({ part: this.#options.part, object }, error)
-    if (this.#failed.has(object.id)) return
-    const failed = { object, backoffMs: FIRST_BACKOFF_MS }
-    this.#failed.set(object.id, failed)
-    this.#schedule(failed)
+    if (!this.#failed.has(object.id)) this.#failed.set(object.id, object)
   }
 
   /** Ends the fault of an object whose work has succeeded, or that was removed. */
   forget(id: string): void {
-    const failed = this.#failed.get(id)
-    if (failed === undefined) return
-    failed.timer?.clear()
-    this.#failed.delete(id)
-    this.#faults.clear({ part: this.#options.part, object: failed.object })
+    const object = this.#failed.delete(id)
+    if (object !== undefined) this.#faults.clear({ part: this.#options.part, object })
   }
 
   /** Does the same as `forget` for any removed record. Records of other types may share the id of a service. */
   forgetRemoved(type: string, id: string): void {
-    if (this.#failed.get(id)?.object.type === type) this.forget(id)
+    if (this.#failed.get(id)?.type === type) this.forget(id)
   }
 
   hasFailed(id: string): boolean {
@@ -124,7 +104,7 @@ export class Bulkhead {
 
   /** Returns the objects whose last attempt has failed. */
   listFailed(): readonly FaultObject[] {
-    return [...this.#failed.values()].map(({ object }) => object)
+    return this.#failed.values()
   }
 
   /** Forgets all objects. */
@@ -132,16 +112,11 @@ export class Bulkhead {
     for (const id of this.#failed.keys()) this.forget(id)
   }
 
-  #schedule(failed: Failed): void {
-    failed.timer = this.#clock.after(failed.backoffMs, () => {
-      // Scheduled before the retry, so that an attempt without a result does not end the retries.
-      failed.backoffMs = nextBackoffMs(failed.backoffMs)
-      this.#schedule(failed)
-      try {
-        this.#options.retry(failed.object)
-      } catch (error) {
-        this.fail(failed.object, error)
-      }
-    })
+  #retry(object: FaultObject): void {
+    try {
+      this.#options.retry(object)
+    } catch (error) {
+      this.fail(object, error)
+    }
   }
 }

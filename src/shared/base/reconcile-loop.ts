@@ -3,7 +3,7 @@
  * seconds, so that a lost or early event is corrected later. A round that fails because of a bug is a fault, until
  * another one ends without that.
  */
-import { nextBackoffMs } from './bulkhead.ts'
+import { computeBackoffMs, DEFAULT_BACKOFF } from './backoff.ts'
 import type { Clock, Timer } from './clock.ts'
 import { messageOf } from './errors.ts'
 import { isBug, type Faults } from './faults.ts'
@@ -32,8 +32,8 @@ export class ReconcileLoop {
   /** Something has changed since the current round began. */
   #isDirty = false
   #timer: Timer | undefined
-  /** The pause after a failed round. A new change still starts a round immediately. */
-  #backoffMs = 0
+  /** Failed rounds in a row. A new change starts a round immediately, whatever the backoff. */
+  #failures = 0
   #failure = ''
   /** Loops may share a part, so each one ends only its own fault. */
   #hasFault = false
@@ -64,10 +64,7 @@ export class ReconcileLoop {
     this.#running = this.#round().finally(() => {
       this.#running = undefined
       if (this.#isDirty) this.kick()
-      else if (!this.#stopping.signal.aborted)
-        this.#timer = this.#clock.after(this.#backoffMs || (this.#options.periodMs ?? DEFAULT_PERIOD_MS), () =>
-          this.kick(),
-        )
+      else if (!this.#stopping.signal.aborted) this.#timer = this.#clock.after(this.#pauseMs, () => this.kick())
     })
   }
 
@@ -79,17 +76,22 @@ export class ReconcileLoop {
     this.#endFault()
   }
 
+  get #pauseMs(): number {
+    if (this.#failures > 0) return computeBackoffMs(DEFAULT_BACKOFF, this.#failures)
+    return this.#options.periodMs ?? DEFAULT_PERIOD_MS
+  }
+
   async #round(): Promise<void> {
     this.#isDirty = false
     try {
       await this.#options.round(this.#stopping.signal)
       this.#failure = ''
-      this.#backoffMs = 0
+      this.#failures = 0
       this.#endFault()
     } catch (error) {
       if (this.#stopping.signal.aborted) return
       this.#failure = messageOf(error)
-      this.#backoffMs = nextBackoffMs(this.#backoffMs)
+      this.#failures += 1
       this.#report(error)
     }
   }
@@ -101,7 +103,7 @@ export class ReconcileLoop {
       return
     }
     this.#endFault()
-    this.#logger.warn({ error, retryMs: this.#backoffMs }, this.#options.failed)
+    this.#logger.warn({ error, retryMs: this.#pauseMs }, this.#options.failed)
   }
 
   #endFault(): void {

@@ -6,6 +6,7 @@
  */
 import { once } from 'node:events'
 import type { Socket } from 'node:net'
+import { computeBackoffMs, type BackoffSchedule } from '../base/backoff.ts'
 import { bestEffort } from '../base/best-effort.ts'
 import { sleepUnlessAborted, type Clock } from '../base/clock.ts'
 import { messageOf, resourceExhausted, unavailable } from '../base/errors.ts'
@@ -20,8 +21,7 @@ const RESPONSE_TIMEOUT_MS = 5_000
 const MAX_RELAYED_PER_WORKER = 64
 /** Connections that a node is opening for one manager at a time. Further requests are ignored, and time out. */
 const MAX_RESPONSES_UNDER_WAY = 128
-const FIRST_BACKOFF_MS = 250
-const LAST_BACKOFF_MS = 10_000
+const RECONNECT_BACKOFF: BackoffSchedule = { firstMs: 250, maxMs: 10_000 }
 
 /** The manager's side. */
 export class Relay {
@@ -151,14 +151,14 @@ export class RelayLines {
 
   async #keep(managerId: string, signal: AbortSignal): Promise<void> {
     const { clock, logger } = this.#components
-    for (let backoffMs = FIRST_BACKOFF_MS; !signal.aborted; backoffMs = Math.min(backoffMs * 2, LAST_BACKOFF_MS)) {
+    for (let attempts = 1; !signal.aborted; attempts += 1) {
       try {
         await this.#listen(managerId, await this.#components.open(managerId, 'relay.listen', signal), signal)
-        backoffMs = FIRST_BACKOFF_MS
+        attempts = 1
       } catch (error) {
         logger.debug({ managerId, error: messageOf(error) }, "cannot connect to a manager's node port")
       }
-      await sleepUnlessAborted(clock, backoffMs, signal)
+      await sleepUnlessAborted(clock, computeBackoffMs(RECONNECT_BACKOFF, attempts), signal)
     }
   }
 

@@ -6,6 +6,7 @@ import pLimit, { type LimitFunction } from 'p-limit'
 import type { GitResult, GitSourceChange } from '../../../proto/gen/git.ts'
 import type { GitBranch, GitSource } from '../../../proto/gen/objects.ts'
 import { isInProgress, type Release } from '../../shared/api-types/releases.ts'
+import { computeBackoffMs, type BackoffSchedule } from '../../shared/base/backoff.ts'
 import { untilDiskResponds } from '../../shared/base/disk-gate.ts'
 import { hasCode, messageOf } from '../../shared/base/errors.ts'
 import { STACK_LABEL } from '../../shared/base/stack-labels.ts'
@@ -25,8 +26,8 @@ const SSH_SPACING_MS = 25_000
 const SSH_EACH_MINUTE = 10
 /** While a release that somebody else has started is in progress, and after a failed call to the manager. */
 const RETRY_MS = 2_000
-/** The pause before a refused commit is tried again doubles up to this. */
-const MAX_REFUSAL_PAUSE_MS = 3_600_000
+/** The pause before a refused commit is tried again. */
+const REFUSAL_BACKOFF: BackoffSchedule = { firstMs: POLL_MS / 2, maxMs: 3_600_000 }
 /** Each checkout may take 2 GiB of the disk, and as much memory. Further ones wait. */
 const MAX_CONCURRENT_CHECKOUTS = 2
 const MAX_CONCURRENT_POLLS = 4
@@ -105,8 +106,8 @@ class Follower {
   #isReadable = false
   /** After a failure, these branches and the commit statuses wait for the next poll. */
   readonly #postponed = new Set<string>()
-  /** When each branch was last tried, and the pause until a refusal that may pass is tried again. */
-  readonly #attempts = new Map<string, { readonly atMs: number; readonly pauseMs: number }>()
+  /** When each branch was last tried, and how often in a row with the same commit. */
+  readonly #attempts = new Map<string, { readonly atMs: number; readonly count: number }>()
   #isForgeDown = false
   #isWaiting = false
 
@@ -167,16 +168,15 @@ class Follower {
 
   #isDue({ name, head, commit, outcome, isRetried }: GitBranch): boolean {
     if (head !== commit) return outcome !== 'running'
-    const { atMs = -Infinity, pauseMs = 0 } = this.#attempts.get(name) ?? {}
-    return isRetried === true && this.#parts.clock.monotonicMs() >= atMs + pauseMs
+    const { atMs = -Infinity, count = 1 } = this.#attempts.get(name) ?? {}
+    return isRetried === true && this.#parts.clock.monotonicMs() >= atMs + computeBackoffMs(REFUSAL_BACKOFF, count)
   }
 
   #noteAttempt({ branches }: GitSource, { name, head, commit }: GitBranch): void {
     for (const known of this.#attempts.keys())
       if (branches.every((each) => each.name !== known)) this.#attempts.delete(known)
-    const lastMs = head === commit ? this.#attempts.get(name)?.pauseMs : undefined
-    const pauseMs = lastMs === undefined ? POLL_MS / 2 : Math.min(MAX_REFUSAL_PAUSE_MS, lastMs * 2)
-    this.#attempts.set(name, { atMs: this.#parts.clock.monotonicMs(), pauseMs })
+    const earlier = head === commit ? (this.#attempts.get(name)?.count ?? 0) : 0
+    this.#attempts.set(name, { atMs: this.#parts.clock.monotonicMs(), count: earlier + 1 })
   }
 
   async #listReleases({ stack }: GitBranch, signal: AbortSignal): Promise<readonly Release[]> {

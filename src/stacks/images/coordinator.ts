@@ -5,6 +5,7 @@
 import assert from 'node:assert/strict'
 import type { BuildStep, HiddenFiles, ImageResult, ImageWork } from '../../../proto/gen/builds.ts'
 import type { ImageBuild } from '../../../proto/gen/objects.ts'
+import { computeBackoffMs, type BackoffSchedule } from '../../shared/base/backoff.ts'
 import { bestEffort } from '../../shared/base/best-effort.ts'
 import { SHIPPED_DOCKERFILE, isBasePlaceholder } from '../../shared/releases/built-images.ts'
 import { sleep } from '../../shared/base/clock.ts'
@@ -17,9 +18,8 @@ import { buildOnNode } from './remote-build.ts'
 
 /** After this many failures of nodes in one step, the release fails. A build may be the cause of the crashes. */
 const MAX_FAILURES = 8
-/** The pause before a node that has failed is tried again. It doubles with each failure. */
-const FIRST_PAUSE_MS = 250
-const LONGEST_PAUSE_MS = 10_000
+/** The pause before a node that has failed is tried again. */
+const RETRY_BACKOFF: BackoffSchedule = { firstMs: 250, maxMs: 10_000 }
 /** These errors fail the release immediately. */
 const FINAL_CODES = [
   'build-failed',
@@ -117,7 +117,7 @@ export class ImageCoordinator {
         }
       // After a failed build, the next node is tried immediately.
       if (attempt.build === undefined)
-        await sleep(this.#parts.clock, Math.min(FIRST_PAUSE_MS * 2 ** reasons.length, LONGEST_PAUSE_MS), signal)
+        await sleep(this.#parts.clock, computeBackoffMs(RETRY_BACKOFF, reasons.length + 1), signal)
     }
   }
 

@@ -18,6 +18,7 @@ import type {
   HeartbeatReply,
 } from '../../../proto/gen/dispatcher.ts'
 import type { Node, NodeDescription, NodeCondition } from '../../../proto/gen/objects.ts'
+import { computeBackoffMs, type BackoffSchedule } from '../../shared/base/backoff.ts'
 import { endsWithin, sleep, type Clock, type Timer } from '../../shared/base/clock.ts'
 import { DelayAllowance } from '../../shared/base/delay-allowance.ts'
 import { messageOf } from '../../shared/base/errors.ts'
@@ -71,8 +72,7 @@ const NO_MANAGER_PAUSE_MS = 1_000
  * Timeout for the response to the first heartbeat. It doubles after each session without a response. If all nodes of an
  * overloaded cluster reconnected too early, no session would last.
  */
-const FIRST_TIMEOUT_MS = 3_000
-const LAST_TIMEOUT_MS = 24_000
+const HEARTBEAT_TIMEOUT: BackoffSchedule = { firstMs: 3_000, maxMs: 24_000 }
 /** Timeout for the managers to store that this node restarts. */
 const RESTART_NOTICE_MS = 2_000
 /** A shorter time without a leader or a session is a normal change of the manager, and is not shown to the user. */
@@ -284,7 +284,7 @@ export class Agent {
       address: session.manager.address,
       sessionId: welcome.sessionId,
       periodMs: welcome.heartbeatPeriodMs,
-      timeoutMs: Math.min(LAST_TIMEOUT_MS, FIRST_TIMEOUT_MS * 2 ** this.#silentSessions) + this.#extraConnectMs,
+      timeoutMs: computeBackoffMs(HEARTBEAT_TIMEOUT, this.#silentSessions + 1) + this.#extraConnectMs,
       credentials: credentials.current(),
     })
     this.#silentSessions += 1

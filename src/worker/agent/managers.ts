@@ -1,15 +1,14 @@
 /** Chooses the next manager and the pause before it. Pure, except for the given source of randomness. */
 import type { ManagerAddress } from '../../../proto/gen/dispatcher.ts'
+import { computeBackoffMs, type BackoffSchedule } from '../../shared/base/backoff.ts'
 import type { Random } from '../../shared/base/random.ts'
 
 /**
  * Pause after every manager was tried once. It doubles up to the maximum. After an outage, the leader waits 15 s for
  * this node. That must cover the longest pause, and one attempt with a manager that is still away.
  */
-const FIRST_PAUSE_MS = 100
-const LAST_PAUSE_MS = 4_000
-const FIRST_TIMEOUT_MS = 1_000
-const LAST_TIMEOUT_MS = 8_000
+const ROUND_BACKOFF: BackoffSchedule = { firstMs: 100, maxMs: 4_000 }
+const RESPONSE_TIMEOUT: BackoffSchedule = { firstMs: 1_000, maxMs: 8_000 }
 
 export class ManagerPicker {
   readonly #random: Random
@@ -25,7 +24,7 @@ export class ManagerPicker {
 
   /** Timeout for a manager to respond. It becomes longer after rounds without a response, as on a busy machine. */
   get timeoutMs(): number {
-    return Math.min(LAST_TIMEOUT_MS, FIRST_TIMEOUT_MS * 2 ** Math.min(this.#rounds, 10))
+    return computeBackoffMs(RESPONSE_TIMEOUT, this.#rounds + 1)
   }
 
   get managers(): readonly ManagerAddress[] {
@@ -46,7 +45,7 @@ export class ManagerPicker {
     let fresh = this.#managers.filter((manager) => !this.#tried.has(manager.address))
     let pauseMs = 0
     if (fresh.length === 0) {
-      const limitMs = Math.min(LAST_PAUSE_MS, FIRST_PAUSE_MS * 2 ** Math.min(this.#rounds, 10))
+      const limitMs = computeBackoffMs(ROUND_BACKOFF, this.#rounds + 1)
       pauseMs = limitMs / 2 + this.#random.below(limitMs / 2 + 1)
       this.#rounds += 1
       this.#tried.clear()

@@ -6,7 +6,7 @@
  */
 import type { StatusBatch } from '../../../proto/gen/dispatcher.ts'
 import type { TaskStatus } from '../../../proto/gen/objects.ts'
-import { nextBackoffMs } from '../../shared/base/bulkhead.ts'
+import { computeBackoffMs, DEFAULT_BACKOFF } from '../../shared/base/backoff.ts'
 import type { Clock, Timer } from '../../shared/base/clock.ts'
 
 /** Delay if no batch is waiting for its acknowledgement. It is short, and combines statuses that arrive together. */
@@ -37,7 +37,7 @@ export class StatusReporter {
   #timerIsUrgent = false
   /** Sends the statuses again that the leader could not store. */
   #retry: Timer | undefined
-  #backoffMs = 0
+  #failures = 0
 
   constructor(clock: Clock, mergeMs: number) {
     this.#clock = clock
@@ -79,8 +79,8 @@ export class StatusReporter {
   unwritten(taskIds: readonly string[]): void {
     for (const { sent } of this.#inFlight) for (const taskId of taskIds) sent.delete(taskId)
     if (this.#retry !== undefined) return
-    this.#backoffMs = nextBackoffMs(this.#backoffMs)
-    this.#retry = this.#clock.after(this.#backoffMs, () => {
+    this.#failures += 1
+    this.#retry = this.#clock.after(computeBackoffMs(DEFAULT_BACKOFF, this.#failures), () => {
       this.#retry = undefined
       for (const taskId of this.#kept.keys()) this.#unsent.add(taskId)
       this.#arm()
@@ -94,7 +94,7 @@ export class StatusReporter {
       for (const [taskId, status] of batch.sent) if (this.#kept.get(taskId) === status) this.#kept.delete(taskId)
     }
     this.#inFlight = remaining
-    if (this.#kept.size === 0) this.#backoffMs = 0
+    if (this.#kept.size === 0) this.#failures = 0
     this.#arm()
   }
 

@@ -5,6 +5,7 @@
  * Each decision comes from the container's state in the engine, so a new essaimd continues where the last one stopped.
  */
 import { ProcessPhase, ProcessStatus, StoredTaskCause, TaskState, type Task } from '../../../proto/gen/objects.ts'
+import { computeBackoffMs, type BackoffSchedule } from '../../shared/base/backoff.ts'
 import { bestEffort } from '../../shared/base/best-effort.ts'
 import { sleep, type Clock } from '../../shared/base/clock.ts'
 import { hasCode, messageOf } from '../../shared/base/errors.ts'
@@ -44,7 +45,7 @@ const PAUSE_SHARE = 1 / 4
 /** A database that does not listen yet is watched more closely, because its clients are retried until it does. */
 const DATABASE_PAUSE_SHARE = 1 / 50
 /** The output of many checks differs each time, and each report is a write. This interval doubles with each one. */
-const FIRST_QUOTE_INTERVAL_MS = 15_000
+const QUOTE_BACKOFF: BackoffSchedule = { firstMs: 15_000, maxMs: Infinity }
 
 const STARTING: Outcome = { state: TaskState.STARTING, message: 'starting', error: '' }
 const RESTARTING: Outcome = { ...STARTING, message: 'restarting' }
@@ -55,7 +56,7 @@ export class Supervisor {
   /** Until the container has run under this essaimd, the machine may have been off, and the task may have moved. */
   #hasSeenProcess = false
   /** When the output of the health check was last reported, and how long that report stands. */
-  #quote = { atMs: 0, intervalMs: 0 }
+  #quote = { nextAtMs: 0, count: 0 }
   /** The last run in which the task's database has listened. */
   #openRunId: string | undefined
 
@@ -226,9 +227,9 @@ export class Supervisor {
     const nowMs = this.#components.clock.monotonicMs()
     const isKnown = this.#components.task().status?.cause?.code === code && this.#process.runId === run.id
     const hasOpened = this.#process.isClosed === true && !this.#isClosed(run.id)
-    if (isKnown && !hasOpened && nowMs - this.#quote.atMs < this.#quote.intervalMs) return
-    const intervalMs = Math.max(FIRST_QUOTE_INTERVAL_MS, isKnown ? 2 * this.#quote.intervalMs : 0)
-    this.#quote = { atMs: nowMs, intervalMs }
+    if (isKnown && !hasOpened && nowMs < this.#quote.nextAtMs) return
+    const count = isKnown ? this.#quote.count + 1 : 1
+    this.#quote = { nextAtMs: nowMs + computeBackoffMs(QUOTE_BACKOFF, count), count }
     const error = `its health check ${wasReady ? 'fails' : 'has not passed yet'}: ${run.checkOutput}`
     const outcome: Outcome = { ...STARTING, ...(wasReady && { message: 'unhealthy' }), error, cause: { code } }
     await this.#reportRun(run, wasReady ? ProcessPhase.UNHEALTHY : ProcessPhase.STARTING, outcome)

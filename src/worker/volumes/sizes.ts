@@ -1,10 +1,10 @@
 /** Measures volumes from time to time, one after another. Only a volume that was mounted since is measured again. */
+import { computeBackoffMs, type BackoffSchedule } from '../../shared/base/backoff.ts'
 import type { Clock } from '../../shared/base/clock.ts'
 import type { ClusterDisk, DirectorySurvey, LiveVolume } from '../../runtime/volume/index.ts'
 
-/** The pause between two measurements doubles from the first value to the second. */
-const FIRST_PAUSE_MS = 5_000
-const LONGEST_PAUSE_MS = 10 * 60_000
+/** The pause between two measurements of a volume. */
+const MEASURING_BACKOFF: BackoffSchedule = { firstMs: 5_000, maxMs: 10 * 60_000 }
 /** The pause is at least this multiple of the time that a measurement took. */
 const PAUSE_FACTOR = 200
 /** Smaller changes are not reported, because each report is a write to the store. */
@@ -14,7 +14,8 @@ interface Measurement {
   readonly bytes: number
   /** Undefined if the volume could not be read. */
   readonly fingerprint: DirectorySurvey['fingerprint'] | undefined
-  readonly pauseMs: number
+  /** How often the volume has been measured. */
+  readonly count: number
   readonly dueMs: number
   /** A container has had the volume mounted since. */
   isStale: boolean
@@ -66,12 +67,12 @@ export class VolumeSizes {
       signal.throwIfAborted()
       const isNotable = before === undefined || Math.abs(measured - before.bytes) > before.bytes * NOTABLE_CHANGE
       const endMs = this.#clock.monotonicMs()
-      const pauseMs = Math.min(before === undefined ? FIRST_PAUSE_MS : before.pauseMs * 2, LONGEST_PAUSE_MS)
-      const dueMs = endMs + Math.max(pauseMs, (endMs - startMs) * PAUSE_FACTOR)
+      const count = (before?.count ?? 0) + 1
+      const dueMs = endMs + Math.max(computeBackoffMs(MEASURING_BACKOFF, count), (endMs - startMs) * PAUSE_FACTOR)
       this.#known.set(volume.dataId, {
         bytes: isNotable ? measured : before.bytes,
         fingerprint,
-        pauseMs,
+        count,
         dueMs,
         isStale: volume.isMounted,
       })

@@ -4,15 +4,15 @@
  */
 import { TaskNeed, type TaskNeeds } from '../../../proto/gen/replication.ts'
 import { parseRegistryAuth } from '../../shared/api-types/registry-auth.ts'
+import { computeBackoffMs, type BackoffSchedule } from '../../shared/base/backoff.ts'
 import type { Clock } from '../../shared/base/clock.ts'
 import { ignoreNotFound, messageOf } from '../../shared/base/errors.ts'
 import { mayHang, runFileJob } from '../../runtime/file-jobs/index.ts'
 import type { BlobSource } from '../../runtime/registry/peer-contract.ts'
 import type { TaskImages } from '../executor/container-controller.ts'
 
-/** The pause after a failed fetch doubles from the first value to the second. Registries limit the number of pulls. */
-const FIRST_PAUSE_MS = 5_000
-const LONGEST_PAUSE_MS = 10 * 60_000
+/** The pause after a failed fetch. Registries limit the number of pulls. */
+const FETCH_BACKOFF: BackoffSchedule = { firstMs: 5_000, maxMs: 10 * 60_000 }
 /** Checking a path on a file server needs a process, so an existing path is checked only this often. */
 const PATH_PERIOD_MS = 30_000
 
@@ -31,7 +31,7 @@ interface Watched {
   problem: string | undefined
   imageId: string | undefined
   isBusy: boolean
-  pauseMs: number
+  failures: number
   dueMs: number
   readonly dropped: AbortController
 }
@@ -64,7 +64,7 @@ export class Standby {
     this.#watched = new Map()
     for (const need of needs) {
       const key = `${need.image} ${need.hostPath}`
-      const fresh = { problem: undefined, imageId: undefined, isBusy: false, pauseMs: 0, dueMs: 0 }
+      const fresh = { problem: undefined, imageId: undefined, isBusy: false, failures: 0, dueMs: 0 }
       const watched = before.get(key) ?? { need, ...fresh, dropped: new AbortController() }
       watched.need = need
       this.#watched.set(key, watched)
@@ -78,8 +78,8 @@ export class Standby {
     try {
       await (watched.need.image === '' ? this.#checkPath(watched) : this.#checkImage(watched))
     } catch (error) {
-      watched.pauseMs = Math.min(Math.max(2 * watched.pauseMs, FIRST_PAUSE_MS), LONGEST_PAUSE_MS)
-      watched.dueMs = this.#components.clock.monotonicMs() + watched.pauseMs
+      watched.failures += 1
+      watched.dueMs = this.#components.clock.monotonicMs() + computeBackoffMs(FETCH_BACKOFF, watched.failures)
       this.#set(watched, messageOf(error) || 'failed')
     }
     watched.isBusy = false
@@ -110,7 +110,7 @@ export class Standby {
       const auth = parseRegistryAuth(registryAuth)
       watched.imageId = (await images.ensure(image, { policy: 'missing', auth, peers, signal })).id
     }
-    watched.pauseMs = 0
+    watched.failures = 0
     this.#set(watched, '')
   }
 

@@ -1,5 +1,6 @@
 /** Decides when a certificate is renewed, and renews it. */
 import { X509Certificate } from 'node:crypto'
+import { computeBackoffMs, type BackoffSchedule } from '../../../shared/base/backoff.ts'
 import { failedPrecondition, messageOf } from '../../../shared/base/errors.ts'
 import type { Clock, Timer } from '../../../shared/base/clock.ts'
 import type { Logger } from '../../../shared/base/logger.ts'
@@ -7,8 +8,7 @@ import type { Random } from '../../../shared/base/random.ts'
 
 /** JavaScript timers are limited to 24.8 days. */
 const MAX_TIMER_MS = 24 * 24 * 3_600_000
-const FIRST_RETRY_MS = 5_000
-const MAX_RETRY_MS = 30 * 60_000
+const RETRY_BACKOFF: BackoffSchedule = { firstMs: 5_000, maxMs: 30 * 60_000 }
 
 /**
  * Returns the milliseconds until the renewal; 0 if it is overdue. The renewal is due after 50 % to 80 % of the
@@ -66,7 +66,7 @@ export class RenewalLoop {
   #timer: Timer | undefined
   #running: Promise<void> | undefined
   #again = false
-  #retryMs = FIRST_RETRY_MS
+  #failures = 0
   #stopping: AbortController | undefined
 
   constructor(components: RenewalComponents) {
@@ -127,14 +127,15 @@ export class RenewalLoop {
   async #renew(signal: AbortSignal): Promise<void> {
     try {
       await this.#components.renew(signal)
-      this.#retryMs = FIRST_RETRY_MS
+      this.#failures = 0
       // If this machine's clock is far ahead, the new certificate looks overdue too.
-      if (!signal.aborted) this.#schedule(FIRST_RETRY_MS)
+      if (!signal.aborted) this.#schedule(RETRY_BACKOFF.firstMs)
     } catch (error) {
       if (signal.aborted) return
-      this.#components.logger.warn({ error: messageOf(error), retryMs: this.#retryMs }, 'cannot renew the certificate')
-      this.#arm(this.#retryMs)
-      this.#retryMs = Math.min(this.#retryMs * 2, MAX_RETRY_MS)
+      this.#failures += 1
+      const retryMs = computeBackoffMs(RETRY_BACKOFF, this.#failures)
+      this.#components.logger.warn({ error: messageOf(error), retryMs }, 'cannot renew the certificate')
+      this.#arm(retryMs)
     }
   }
 }

@@ -4,7 +4,7 @@
  * An error may leave the board's counts half updated, and a node may have kept items that the board does not know. So
  * when an omitted object works again or is removed, a new board is built, and each node gets a complete set from it.
  */
-import { nextBackoffMs } from '../../../shared/base/bulkhead.ts'
+import { computeBackoffMs, DEFAULT_BACKOFF } from '../../../shared/base/backoff.ts'
 import type { Timer } from '../../../shared/base/clock.ts'
 import type { Commit, Store } from '../../store/contract.ts'
 import { AssignmentBoard, type BoardCallbacks } from './board.ts'
@@ -24,7 +24,7 @@ export class BoardKeeper {
   /** Set after an error that no object has caused. */
   #isBroken = false
   #timer: Timer | undefined
-  #backoffMs = 0
+  #failures = 0
 
   constructor(store: Store, callbacks: KeeperCallbacks) {
     this.#store = store
@@ -55,7 +55,7 @@ export class BoardKeeper {
       return
     this.#timer?.clear()
     this.#timer = undefined
-    this.#backoffMs = 0
+    this.#failures = 0
     this.#scheduleRetry()
   }
 
@@ -71,8 +71,8 @@ export class BoardKeeper {
 
   #scheduleRetry(): void {
     if (this.#timer !== undefined) return
-    this.#backoffMs = nextBackoffMs(this.#backoffMs)
-    this.#timer = this.#store.clock.after(this.#backoffMs, () => {
+    this.#failures += 1
+    this.#timer = this.#store.clock.after(computeBackoffMs(DEFAULT_BACKOFF, this.#failures), () => {
       this.#timer = undefined
       this.#guard(() => this.#retry())
     })
@@ -80,7 +80,7 @@ export class BoardKeeper {
 
   #retry(): void {
     if (this.#isBroken || this.#board.retryOmissions()) this.#replace()
-    if (this.#board.omissions.isEmpty) this.#backoffMs = 0
+    if (this.#board.omissions.isEmpty) this.#failures = 0
     else this.#scheduleRetry()
   }
 

@@ -2,6 +2,7 @@
  * The outgoing connection to one peer. It reconnects with growing pauses, and closes when the peer sends nothing for
  * too long.
  */
+import { computeBackoffMs, type BackoffSchedule } from '../../../shared/base/backoff.ts'
 import type { Clock, Timer } from '../../../shared/base/clock.ts'
 import type { Random } from '../../../shared/base/random.ts'
 import { Hello, RaftFrame } from '../../../../proto/gen/raft.ts'
@@ -14,8 +15,7 @@ import { systemErrorCode } from '../../../shared/base/errors.ts'
 
 /** Limit of bytes waiting to be sent. Further messages are dropped, and Raft sends them again. */
 const MAX_BUFFERED_BYTES = 64 << 20
-const FIRST_PAUSE_MS = 50
-const LAST_PAUSE_MS = 1000
+const RECONNECT_BACKOFF: BackoffSchedule = { firstMs: 50, maxMs: 1_000 }
 /**
  * Peers send something every 500 ms. A connection that received nothing for this long is closed, even if TCP still
  * considers it open.
@@ -43,7 +43,7 @@ export class PeerLink {
   #socket: RaftSocket | undefined
   #isOpen = false
   #stopped = false
-  #pauseMs = FIRST_PAUSE_MS
+  #failures = 0
   #retry: Timer | undefined
   #lastResponseMs = 0
   /** The last measured value. It outlasts the connection. */
@@ -86,7 +86,7 @@ export class PeerLink {
       return
     }
     this.#isOpen = true
-    this.#pauseMs = FIRST_PAUSE_MS
+    this.#failures = 0
     this.#lastResponseMs = this.#host.clock.monotonicMs()
     socket.write(framed(encodeHello(this.#host.self(), this.peer.raftId, 'messages', this.#host.recoveredAtMs)))
     this.#host.onUp(this.peer)
@@ -118,9 +118,10 @@ export class PeerLink {
     this.#isOpen = false
     this.#socket = undefined
     if (this.#stopped) return
-    const jitterMs = this.#host.random.below(this.#pauseMs)
-    this.#retry = this.#host.clock.after(this.#pauseMs + jitterMs, () => this.#connect())
-    this.#pauseMs = Math.min(LAST_PAUSE_MS, this.#pauseMs * 2)
+    this.#failures += 1
+    const pauseMs = computeBackoffMs(RECONNECT_BACKOFF, this.#failures)
+    const jitterMs = this.#host.random.below(pauseMs)
+    this.#retry = this.#host.clock.after(pauseMs + jitterMs, () => this.#connect())
     // A refused connection proves that the peer is not running, just as a reset connection does.
     if (wasOpen || isRefused) this.#host.onDown(this.peer.raftId)
   }
