@@ -14,6 +14,7 @@ const MAX_BYTES = 16 << 20
 /** @throws invalid-argument `bad-ps-arguments` */
 export async function listProcesses(pids: readonly number[], psArguments: string): Promise<ContainerTop> {
   const args = psArguments.trim() === '' ? ['-ef'] : psArguments.trim().split(/\s+/)
+  if (psArguments.includes('\0')) throw invalidArgument('bad-ps-arguments', 'the arguments of ps contain a null byte')
   // Refuse custom column titles. Rows are selected by the column `PID`, so giving that title to another column could
   // show processes outside the container.
   if (args.some((arg) => /^-?(o|p|q|C|G|g|s|t|U|u)?pid\s*=/.test(arg) || /=\S*[A-Za-z]/.test(arg)))

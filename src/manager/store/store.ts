@@ -314,7 +314,8 @@ class Batch {
     } catch (cause) {
       this.#faults.note({ part: 'indexes of the store', object: toFaultObject(kind, id) }, cause)
       const message = `cannot store the ${KINDS[kind].noun}, because of a bug in Essaim: see "essaim status"`
-      throw internalError('index-failed', message, { facts: { kind, id }, cause })
+      // With its cause, the caller would report the same bug again.
+      throw internalError('index-failed', message, { facts: { kind, id } })
     }
   }
 

@@ -4,7 +4,7 @@
  * A part that throws is replaced by its last result, and never left out: a bridge without its rules would be open. If
  * there is no last result, the plan fails, and the container that needs it does not start.
  */
-import { isBug, type FaultObject } from '../../shared/base/faults.ts'
+import { findBug, type FaultObject } from '../../shared/base/faults.ts'
 import { networkFailed } from '../contract.ts'
 import type { ContainedInterface } from '../rules/containment.ts'
 import type { RulesBridge } from '../rules/host.ts'
@@ -65,8 +65,9 @@ export class PlanGuard {
     try {
       return compute()
     } catch (error) {
-      if (!isBug(error) || !(error instanceof Error)) throw error
-      this.blame(object, error)
+      const bug = findBug(error)
+      if (bug === undefined) throw error
+      this.blame(object, bug)
       return undefined
     }
   }

@@ -49,24 +49,20 @@ const MAX_LOGGED_TRACES = 1_000
 const MAX_ERROR_LENGTH = 200
 
 /**
- * Returns true for the errors that only wrong code causes: failed assertions, and the errors of the language. Refusals,
- * lost leadership, timeouts and failed system calls are not bugs.
- */
-export function isBug(error: unknown): boolean {
-  if (error instanceof AssertionError) return true
-  const isOfLanguage = error instanceof TypeError || error instanceof RangeError || error instanceof ReferenceError
-  // `fetch` reports a failed connection as a TypeError with a cause.
-  return isOfLanguage && error.cause === undefined && !isSystemError(error)
-}
-
-/**
- * Returns the error if it is a bug, or the bug that has caused it. A refusal is no bug, whatever its cause: many
- * parsers reject their input with a TypeError.
+ * Returns the bug that this error is, or that has caused it. Only wrong code causes failed assertions and the errors of
+ * the language. Lost leadership, timeouts and failed system calls are not bugs. Nor is a refusal, whatever its cause:
+ * many parsers reject their input with a TypeError.
  */
 export function findBug(error: unknown): Error | undefined {
   if (!(error instanceof Error) || (error instanceof EssaimError && error.class !== 'internal')) return undefined
-  return isBug(error) ? error : findBug(error.cause)
+  if (error instanceof AssertionError) return error
+  const isOfLanguage = error instanceof TypeError || error instanceof RangeError || error instanceof ReferenceError
+  if (!isOfLanguage) return findBug(error.cause)
+  // `fetch` reports a failed request as a TypeError with a cause.
+  return error.cause === undefined && !isSystemError(error) ? error : undefined
 }
+
+export const isBug = (error: unknown): boolean => findBug(error) !== undefined
 
 /** Returns a bug that another thread has sent. A failed assertion arrives as a plain `Error`, which would not count. */
 export const reviveBug = (bug: Error): Error =>

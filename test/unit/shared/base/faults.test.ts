@@ -4,8 +4,8 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { Bulkhead } from '../../../../src/shared/base/bulkhead.ts'
-import { unavailable } from '../../../../src/shared/base/errors.ts'
-import { Faults, isBug, type FaultObject } from '../../../../src/shared/base/faults.ts'
+import { internalError, invalidArgument, unavailable } from '../../../../src/shared/base/errors.ts'
+import { Faults, findBug, isBug, type FaultObject } from '../../../../src/shared/base/faults.ts'
 import { silentLogger } from '../../../../src/shared/base/logger.ts'
 import { expectFaults } from '../../../kit/expected-faults.ts'
 import { ManualClock } from '../../../kit/manual-clock.ts'
@@ -100,6 +100,19 @@ test('assertions and errors of the language are bugs, and errors of the environm
   ]
   assert.deepEqual(bugs.map(isBug), [true, true, true, true])
   assert.deepEqual(others.map(isBug), [false, false, false, false])
+})
+
+test('a bug is found among the causes of an error, unless a refusal or fetch has wrapped it', async () => {
+  using _ = expectFaults()
+  const cause = new TypeError('broken')
+  const wrapped = internalError('start-failed', 'cannot start', { cause: new Error('cannot read', { cause }) })
+  assert.equal(findBug(wrapped), cause)
+  const others = [invalidArgument('bad-url', 'bad URL', { cause }), new TypeError('Failed to parse URL', { cause })]
+  assert.deepEqual(others.map(isBug), [false, false])
+
+  const faults = new Faults({ clock: new ManualClock(), logger: silentLogger })
+  await faults.attempt({ part: 'engine' }, () => Promise.reject(wrapped))
+  assert.partialDeepStrictEqual(faults.list(), [{ part: 'engine', error: 'EssaimError: cannot start' }])
 })
 
 test('a fault that no test expects fails its process', () => {
