@@ -18,6 +18,7 @@ const POINTS = {
   listener: MANAGER_ERROR_POINTS["the scheduler's listener"],
   assignment: MANAGER_ERROR_POINTS['assigning a task'],
   index: SPECIAL_ERROR_POINTS['an index'],
+  slots: SPECIAL_ERROR_POINTS['the index of slots'],
 }
 
 let errors: InjectedErrors<keyof typeof POINTS>
@@ -117,6 +118,15 @@ test('a service whose assignments and index fail can be removed, and one like it
   await assert.rejects(createService('victim'), /cannot store the service, because of a bug in Essaim/)
   await assertBystanderHeals()
   assert.deepEqual(await pids(), before)
+})
+
+test('the managers start again while their index of tasks throws for a service', async () => {
+  const object = await m1.docker('service', 'inspect', '--format={{.ID}}', 'bystander')
+  using _ = errors.inject('slots', { object })
+  await assertBystanderHeals()
+  await restartManagers()
+  await assertBystanderHeals()
+  assert.match((await listBugs()).join(), /service bystander, in the indexes of the store/)
 })
 
 test('other services heal while one has 60 tasks with 2,001 ports', async () => {

@@ -81,6 +81,9 @@ export const SPECIAL_ERROR_POINTS = {
   'reading subnets': at('allocator/networks.ts', 'prefixesOf', 'network.id', 'allocator loop', 'network'),
   'an index': at('store/indexes.ts', 'serviceReferences', 'service.spec?.annotations?.name', 'indexes of the store'),
   'an index of tasks': at('facts/published-ports.ts', 'listBoundPortKeys', 'task.serviceId', 'indexes of the store'),
+  // The task is already in the index of its service by then.
+  'the index of slots': at('store/task-indexes.ts', 'add', 'task.serviceId', 'indexes of the store'),
+  'the index of networks': at('store/task-indexes.ts', 'taskNetworks', 'task.serviceId', 'indexes of the store'),
   'all routes': at('http-routes/http-services.ts', 'httpListeners', "'all'", 'assignments of routes'),
   "the nodes' addresses": at(
     'dispatcher/assignments/address-channel.ts',

@@ -1,9 +1,12 @@
 /** Defines secondary indexes, and checks that they can handle an object before it is stored. */
-import type { Service, Task } from '../../../proto/gen/objects.ts'
+import type { Service } from '../../../proto/gen/objects.ts'
 import { unlessMalformed } from '../../shared/base/errors.ts'
 import type { ObjectKind, ObjectKinds, ReadView, StoreIndex } from './contract.ts'
 import { KINDS, KIND_ORDER, type Kind, type StoredObject } from './kinds.ts'
 import { taskNetworks } from './task-indexes.ts'
+
+/** See `FaultSite.part`. */
+export const INDEXES_PART = 'indexes of the store'
 
 type KeysOf = (object: StoredObject) => readonly string[]
 
@@ -51,7 +54,6 @@ export function tryIndexes(kind: ObjectKind, object: StoredObject, stored: Store
       if (stored === undefined || canIndex(keysOf, stored)) throw error
     }
   }
-  if (kind === 'task') taskNetworks(object as Task)
 }
 
 const canIndex = (keysOf: KeysOf, object: StoredObject): boolean => unlessMalformed(() => keysOf(object)) !== undefined
@@ -68,5 +70,8 @@ function serviceReferences(service: Service): readonly string[] {
   }
   return [...keys]
 }
+
+// `TaskIndexes` holds this index. It is defined here so that `tryIndexes` tries it.
+defineIndex('task', taskNetworks)
 
 export const SERVICES_BY_REFERENCE = defineIndex('service', serviceReferences)

@@ -1,6 +1,7 @@
 /** Loads the state from a snapshot and computes the differences from the previous state. */
 import type { Service, Task } from '../../../proto/gen/objects.ts'
 import { dataLoss } from '../../shared/base/errors.ts'
+import type { Faults } from '../../shared/base/faults.ts'
 import { findNode } from './apply.ts'
 import { decodeTransaction, type DecodedAction } from './codec.ts'
 import type { Change, ObjectKind } from './contract.ts'
@@ -10,8 +11,8 @@ import { fill, intern, originInService } from './sharing.ts'
 import { Tables } from './tables.ts'
 
 /** @throws data-loss `snapshot-corrupt`; failed-precondition `store-entry-unknown`. */
-export async function loadSnapshot(index: number, chunks: AsyncIterable<Uint8Array>): Promise<Tables> {
-  const tables = new Tables()
+export async function loadSnapshot(index: number, chunks: AsyncIterable<Uint8Array>, faults: Faults): Promise<Tables> {
+  const tables = new Tables(faults)
   for await (const chunk of chunks) for (const action of decodeTransaction(chunk)) load(tables, action)
   tables.index = index
   return tables

@@ -20,7 +20,7 @@ import type {
   WriteView,
 } from './contract.ts'
 import { framed, unframed } from './frames.ts'
-import { tryIndexes } from './indexes.ts'
+import { INDEXES_PART, tryIndexes } from './indexes.ts'
 import { KINDS, toFaultObject } from './kinds.ts'
 import {
   MAX_BUSY_MS,
@@ -73,7 +73,7 @@ class MemoryStore implements Store {
   readonly #snapshots = new Set<OpenSnapshot>()
   /** Why an entry was refused, by index, for the caller that proposed it. */
   readonly #refusals = new Map<number, Error>()
-  #tables = new Tables()
+  #tables: Tables
   #queue: Waiting[] = []
   #pumping = false
   #provisionalVersion = 0
@@ -83,6 +83,7 @@ class MemoryStore implements Store {
   constructor(proposer: Proposer, clock: Clock, faults: Faults) {
     this.#proposer = proposer
     this.faults = faults
+    this.#tables = new Tables(faults)
     this.#commits = new Commits(faults)
     this.clock = new RecordClock(clock, () => this.#tables.latestMs)
   }
@@ -158,7 +159,7 @@ class MemoryStore implements Store {
   }
 
   async restore(index: number, chunks: AsyncIterable<Uint8Array>): Promise<void> {
-    const next = await loadSnapshot(index, unframed(chunks))
+    const next = await loadSnapshot(index, unframed(chunks), this.faults)
     const changes: readonly Change[] = this.#commits.hasSubscribers ? [...difference(this.#tables, next)] : []
     for (const snapshot of this.#snapshots) snapshot.supersede()
     this.#snapshots.clear()
@@ -312,7 +313,7 @@ class Batch {
     try {
       if (object !== undefined) tryIndexes(kind, object, base)
     } catch (cause) {
-      this.#faults.note({ part: 'indexes of the store', object: toFaultObject(kind, id) }, cause)
+      this.#faults.note({ part: INDEXES_PART, object: toFaultObject(kind, id) }, cause)
       const message = `cannot store the ${KINDS[kind].noun}, because of a bug in Essaim: see "essaim status"`
       // With its cause, the caller would report the same bug again.
       throw internalError('index-failed', message, { facts: { kind, id } })

@@ -1,11 +1,12 @@
 /** The committed objects and their indexes. Callers must check changes before they apply them. */
 import assert from 'node:assert/strict'
 import type { Cluster, Service, Task, TaskState } from '../../../proto/gen/objects.ts'
+import type { Faults } from '../../shared/base/faults.ts'
 import type { Change, ObjectKind, ObjectKinds, ReadView, StoreIndex, TaskQuery } from './contract.ts'
 import { IdIndex, IdSet } from './id-set.ts'
-import { SERVICES_BY_REFERENCE } from './indexes.ts'
+import { INDEXES_PART, SERVICES_BY_REFERENCE } from './indexes.ts'
 import { KINDS, KIND_ORDER, type StoredObject } from './kinds.ts'
-import { matchesQuery, TaskIndexes } from './task-indexes.ts'
+import { matchesQuery, observedState, TaskIndexes } from './task-indexes.ts'
 
 /** Holds an object. An update replaces only the object here, without a search in the map or the sorted list. */
 interface Row<T> {
@@ -90,10 +91,17 @@ export class Tables implements ReadView {
   index = 0
   /** Time of the latest change, by the clock of the leader that wrote it. */
   latestMs = 0
-  readonly taskIndexes = new TaskIndexes()
+  readonly #taskIndexes = new TaskIndexes()
+  /**
+   * The tasks for which `TaskIndexes` has thrown. It may lack them, or keep them after their removal. So their ids stay
+   * here until the tables are loaded again.
+   */
+  readonly #unindexedIds = new Set<string>()
+  readonly #faults: Faults | undefined
   readonly #tables: Record<ObjectKind, Table<StoredObject>>
 
-  constructor() {
+  constructor(faults?: Faults) {
+    this.#faults = faults
     this.#tables = Object.fromEntries(KIND_ORDER.map((kind) => [kind, new Table()])) as Record<
       ObjectKind,
       Table<StoredObject>
@@ -111,7 +119,19 @@ export class Tables implements ReadView {
     this.latestMs = Math.max(this.latestMs, next?.meta?.updatedAtMs ?? 0)
     if (next === undefined) table.remove(change.object)
     else table.put(previous, next)
-    if (change.kind === 'task') this.taskIndexes.put(previous as Task | undefined, next as Task | undefined)
+    if (change.kind === 'task')
+      this.#indexTask(change.object.id, previous as Task | undefined, next as Task | undefined)
+  }
+
+  /** An error here would fail Raft's apply, on every manager and at every start. */
+  #indexTask(id: string, previous: Task | undefined, next: Task | undefined): void {
+    if (this.#unindexedIds.has(id)) return
+    try {
+      this.#taskIndexes.put(previous, next)
+    } catch (error) {
+      this.#unindexedIds.add(id)
+      this.#faults?.note({ part: INDEXES_PART, object: { type: 'task', id } }, error)
+    }
   }
 
   get<K extends ObjectKind>(kind: K, id: string): ObjectKinds[K] | undefined {
@@ -127,7 +147,8 @@ export class Tables implements ReadView {
   }
 
   countTasksIn(state: TaskState): number {
-    return this.taskIndexes.countIn(state)
+    if (this.#unindexedIds.size === 0) return this.#taskIndexes.countIn(state)
+    return [...this.list('task')].filter((task) => observedState(task) === state).length
   }
 
   byName<K extends Exclude<ObjectKind, 'task'>>(kind: K, name: string): readonly ObjectKinds[K][] {
@@ -155,9 +176,12 @@ export class Tables implements ReadView {
     for (const task of this.#objects<Task>('task', this.taskIds(query))) if (matchesQuery(task, query)) yield task
   }
 
-  /** Returns ids that include all tasks of the query, and possibly others. */
+  /** Returns sorted ids that include all tasks of the query, and possibly others. */
   taskIds(query: TaskQuery): Iterable<string> {
-    return this.taskIndexes.narrowest(query)?.ids ?? this.#tables.task.ids
+    const ids = this.#taskIndexes.narrowest(query)?.ids
+    if (ids === undefined) return this.#tables.task.ids
+    if (this.#unindexedIds.size === 0) return ids
+    return [...this.#unindexedIds.union(new Set(ids))].filter((id) => this.get('task', id) !== undefined).sort()
   }
 
   servicesUsing(kind: 'network' | 'secret' | 'config', id: string): Iterable<Service> {

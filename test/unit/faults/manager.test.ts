@@ -77,6 +77,8 @@ const STOPPING_POINTS = [
   'applying a task on its node',
   'recording addresses',
   'an index of tasks',
+  'the index of slots',
+  'the index of networks',
 ] as const
 
 for (const [name, { of }] of [
@@ -247,6 +249,24 @@ test('a write that an index cannot handle is refused, and a stored object like t
   await scene.remove('victim_web')
   await scene.assertOthersWork()
   assert.deepEqual(scene.running('victim_web'), [])
+  assert.deepEqual(scene.checkers.violations, [])
+})
+
+test('an error in the built-in index of tasks stops no manager, and hides no task from a lookup', async () => {
+  using _ = expectFaults()
+  const scene = await FaultScene.open()
+  const staying = scene.runningIds('victim_web')
+  using _error = inject('the index of slots', scene.idOf('service'))
+  await scene.scale('victim_web', 3)
+  await scene.run(5_000)
+  await scene.restartManagers()
+  await scene.assertOthersWork()
+  assert.equal(scene.tasks('victim_web').length, 3)
+  assert.equal(new Set([...staying, ...scene.runningIds('victim_web')]).size, 3)
+  assert.match(
+    (await scene.listBugs()).join(),
+    /3 tasks of service victim_web, in the indexes of the store on m1, m2, m3/,
+  )
   assert.deepEqual(scene.checkers.violations, [])
 })
 
