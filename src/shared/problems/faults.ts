@@ -12,6 +12,28 @@ const MAX_NAMED_NODES = 3
 
 const HOW_TO_REPORT = 'Please report it, with the output of "essaim system support-bundle"'
 
+/** The leader's loops that replace a failed task, or a lost node. */
+const HEALING_LOOPS = ['replicated-orchestrator', 'global-orchestrator', 'supervision', 'scheduler', 'replication']
+
+/** The parts without which a failed task is not replaced, or not restarted. See `FaultSite.part`. */
+const HEALING_PARTS = {
+  inManager: new Set([
+    ...HEALING_LOOPS.map((name) => `${name} loop`),
+    'allocator loop',
+    'assignments',
+    'checking of statuses',
+    'writing of statuses',
+  ]),
+  inEssaimd: new Set([
+    'agent',
+    'handling of assignments',
+    'recovery of assignments',
+    'task runner',
+    'conversion of networks',
+    'network setup',
+  ]),
+}
+
 /** Returns the faults of one process. A report is cut, so the errors take turns: one must not hide the others. */
 export function toFaultReports(faults: readonly Fault[], inManager: boolean): readonly FaultReport[] {
   return takeTurns(faults, ({ part, error }) => `${part}\n${error}`).map(({ part, object, error, forMs }) =>
@@ -59,11 +81,22 @@ function toFaultProblem(
     : { message: `A bug in Essaim affects ${place}`, detail: objects ? `${objects}: ${first.error}` : first.error }
   return createFinding('internal-fault', toProblemId(first), {
     ...texts,
+    critical: group.some(stopsHealing),
     subject: owner ?? toSubject(first.nodeId),
     advice: isRemovable ? `${HOW_TO_REPORT}. ${describeRemoval(owner)}` : HOW_TO_REPORT,
     sinceMs: Math.max(0, Math.round(nowMs - first.forMs)),
     covers: [...new Set(group.flatMap(({ unchecked }) => unchecked))],
   })
+}
+
+/** Such a fault is critical even while all tasks run, because the next crash would be an outage. */
+function stopsHealing({ part, inManager, objectType, mayName }: CheckedFault): boolean {
+  const isWhole = objectType === ''
+  if (!isWhole && !mayName) return false
+  if (!inManager) return HEALING_PARTS.inEssaimd.has(part)
+  // A listener that fails without an object makes its loop start again, which repairs it.
+  const missesChanges = !isWhole && HEALING_LOOPS.some((name) => part === `listener of the ${name} loop`)
+  return missesChanges || HEALING_PARTS.inManager.has(part)
 }
 
 /** Returns a text such as "service web" or "3 tasks of service web". '' if the part has failed as a whole. */

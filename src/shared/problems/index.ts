@@ -70,7 +70,7 @@ export { isInCrashLoop } from './services.ts'
 export { findShortage } from './space.ts'
 export { listStoppedServices } from './stops.ts'
 
-/** Returns the cluster's problems: the critical ones first. Among equals, conditions of nodes come first. */
+/** Returns the cluster's problems: the critical ones first. Among equals, those that may cause others come first. */
 export function findProblems(facts: StatusFacts, checks: Checks): readonly Problem[] {
   // Without a leader, nothing updates the store, so its other facts may be wrong.
   const findings = facts.hasMajority ? findInStore(facts, checks) : [findLostMajority(facts)]
@@ -78,6 +78,7 @@ export function findProblems(facts: StatusFacts, checks: Checks): readonly Probl
   return foldEffects([...findings, ...faults].map((finding) => withDate(facts, finding))).sort(
     (a, b) =>
       Number(b.critical) - Number(a.critical) ||
+      Number(isFault(b)) - Number(isFault(a)) ||
       Number(isCondition(b)) - Number(isCondition(a)) ||
       (a.id < b.id ? -1 : 1),
   )
@@ -131,6 +132,7 @@ function withDate({ nowMs, dateMs }: StatusFacts, finding: ProblemFinding): Prob
   return { ...finding, sinceMs: toDate(finding.sinceMs, { updatedAtMs: nowMs, updatedDateMs: dateMs }) }
 }
 
+const isFault = ({ kind }: Problem): boolean => kind === 'internal-fault'
 const isCondition = ({ kind }: Problem): boolean => kind === 'node-condition'
 
 function toUndelivered([name, error]: readonly [string, string]): ProblemFinding {

@@ -15,6 +15,9 @@ const POINTS = Object.entries(MANAGER_ERROR_POINTS) as [PointName, ManagerErrorP
 /** These parts work only on tasks that end. */
 const AT_THE_END: readonly PointName[] = ['withdrawing a task', 'reaping a task']
 
+/** A crashed task is still replaced while these parts fail. */
+const HARMLESS_PARTS = /withdrawal|reaper|volumes/
+
 /** Returns what the nodes have of the stack `victim`, as one line for each node and item. */
 function listVictimItems(scene: FaultScene): readonly string[] {
   const ids = [scene.idOf('service'), scene.idOf('network'), scene.idOf('volume'), ...scene.runningIds('victim_web')]
@@ -57,6 +60,8 @@ for (const [name, point] of POINTS) {
       )
       const problems = await scene.listProblems()
       assert.match((await scene.listBugs()).join('\n'), new RegExp(expected, 'm'))
+      if (!HARMLESS_PARTS.test(point.part))
+        assert.partialDeepStrictEqual(problems[0], { kind: 'internal-fault', critical: true })
       assert.deepEqual(
         problems.filter(({ kind }) => kind !== 'internal-fault').filter(({ subject }) => subject?.type === 'service'),
         [],

@@ -136,6 +136,48 @@ for (const [name, scene] of UNEXPLAINED)
     assert.deepEqual(await listKinds(scene), ['internal-fault', 'replicas-missing'])
   })
 
+test('a fault that stops healing is critical, and comes before the services that may suffer from it', async () => {
+  using _ = expectFaults()
+  const problems = await findProblems({
+    services: [service('web'), service('db')],
+    tasks: [unplaced],
+    faults: [{ part: 'allocator loop', object: { type: 'service', id: 'db' } }],
+  })
+  assert.deepEqual(
+    problems.map(({ id, critical }) => [id, critical]),
+    [
+      ['bug/allocator loop/service/db', true],
+      ['service/web', true],
+    ],
+  )
+})
+
+const SEVERITIES: readonly (readonly [name: string, scene: Scene, isCritical: boolean])[] = [
+  ['the scheduler', { faults: [{ part: 'scheduler loop' }] }, true],
+  [
+    "the scheduler's listener for a service",
+    { faults: [{ part: 'listener of the scheduler loop', object: WEB }] },
+    true,
+  ],
+  ["a node's network setup", { request: reporting('w1', fault('', '', 'network setup')) }, true],
+  ["the scheduler's listener for a removed object", { faults: [{ part: 'listener of the scheduler loop' }] }, false],
+  ['the history', { faults: [{ part: 'history', object: WEB }] }, false],
+  ['a task that the store does not have', { request: reporting('w1', fault('task', 'x')) }, false],
+  [
+    "a worker's scheduler",
+    { request: reporting('w1', { ...fault('', '', 'scheduler loop'), inManager: true }) },
+    false,
+  ],
+]
+for (const [name, scene, isCritical] of SEVERITIES)
+  test(`while all tasks run, a fault in ${name} is ${isCritical ? 'critical' : 'a warning'}`, async () => {
+    using _ = expectFaults()
+    assert.deepEqual(
+      (await findProblems(scene)).map(({ critical }) => critical),
+      [isCritical],
+    )
+  })
+
 test('only the fault of a manager node explains the errors of a route', async () => {
   const routes = [{ id: 'web/site', requestsPerSecond: 10, errorsPerSecond: 9 }]
   const reportedBy = (nodeId: string) => ({ reports: [{ nodeId, routes, faults: [fault('route', 'web/site')] }] })
@@ -191,7 +233,7 @@ test('a deployer sees the faults of its own objects and of nodes, without their 
     request: reporting('w1', fault('service', 'web'), fault('task', 'x', 'proxy')),
   })
   const ofNode = 'A bug in Essaim affects the proxy on w1.'
-  assert.deepEqual(showTo('web', problems), [ofNode, 'A bug in Essaim affects service web, in the task runner on w1.'])
+  assert.deepEqual(showTo('web', problems), ['A bug in Essaim affects service web, in the task runner on w1.', ofNode])
   assert.deepEqual(showTo('another', problems), [ofNode])
 })
 
