@@ -17,7 +17,7 @@ const POINTS = {
   wait: {
     file: 'src/worker/executor/container-controller.ts',
     after: 'async wait(signal: AbortSignal): Promise<Exit> {',
-    object: 'this.#task().serviceAnnotations?.name',
+    object: 'this.#container.task.serviceAnnotations?.name',
   },
   store: {
     file: 'src/worker/state/agent-store.ts',

@@ -5,14 +5,10 @@ import type { Logger } from '../../shared/base/logger.ts'
 import type { BlobSource } from '../../runtime/registry/peer-contract.ts'
 import { digestIn } from '../../shared/syntax/image-reference.ts'
 import type { ExecutorContext } from '../contract.ts'
-import {
-  containerController,
-  removeContainer,
-  type ControllerComponents,
-  type TaskEngine,
-  type TaskImages,
-} from './container-controller.ts'
+import type { ControllerComponents, TaskEngine, TaskImages } from './components.ts'
+import { containerController } from './container-controller.ts'
 import type { Executor } from './contract.ts'
+import { removeContainer } from './task-container.ts'
 
 /** Number of parallel creations. One container can be created while the others wait for the disk. */
 const MAX_CONCURRENT_CREATIONS = 8

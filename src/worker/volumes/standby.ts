@@ -9,7 +9,7 @@ import type { Clock } from '../../shared/base/clock.ts'
 import { ignoreNotFound, messageOf } from '../../shared/base/errors.ts'
 import { mayHang, runFileJob } from '../../runtime/file-jobs/index.ts'
 import type { BlobSource } from '../../runtime/registry/peer-contract.ts'
-import type { TaskImages } from '../executor/container-controller.ts'
+import type { TaskImages } from '../executor/components.ts'
 
 /** The pause after a failed fetch. Registries limit the number of pulls. */
 const FETCH_BACKOFF: BackoffSchedule = { firstMs: 5_000, maxMs: 10 * 60_000 }

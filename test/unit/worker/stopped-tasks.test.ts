@@ -2,7 +2,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Task, TaskState, type DeepPartial } from '../../../proto/gen/objects.ts'
-import { containerController, type ControllerComponents } from '../../../src/worker/executor/container-controller.ts'
+import type { ControllerComponents } from '../../../src/worker/executor/components.ts'
+import { containerController } from '../../../src/worker/executor/container-controller.ts'
 import { afterExit } from '../../../src/worker/tasks/transitions.ts'
 
 async function findEnd(wasStopped: boolean, fields: DeepPartial<Task> = {}): Promise<TaskState> {

@@ -5,7 +5,8 @@ import { Task, TaskState } from '../../../proto/gen/objects.ts'
 import { systemClock } from '../../../src/shared/base/clock.ts'
 import { notFound } from '../../../src/shared/base/errors.ts'
 import type { BriefInspect, LogStream } from '../../../src/engine/contract.ts'
-import { containerController, type ControllerComponents } from '../../../src/worker/executor/container-controller.ts'
+import type { ControllerComponents } from '../../../src/worker/executor/components.ts'
+import { containerController } from '../../../src/worker/executor/container-controller.ts'
 
 const TASK = Task.fromPartial({ id: 't', desiredState: TaskState.RUNNING })
 const FOLLOW = { follow: true, stdout: true, stderr: true, tail: -1, sinceMs: 0, untilMs: 0 }
