@@ -117,11 +117,8 @@ export const FEATURE_IMPORTS = {
   'manager/control/dependencies.ts': ['shared/releases/reservations.ts'],
   'manager/control/payloads.ts': ['manager/acme/index.ts'],
   'manager/control/ports.ts': ['manager/http-routes/http-services.ts'],
-  'manager/control/services.ts': [
-    'manager/automation/index.ts',
-    'manager/backup/index.ts',
-    'manager/control/http/http.ts',
-  ],
+  'manager/control/service-changes.ts': ['manager/automation/index.ts', 'manager/backup/index.ts'],
+  'manager/control/services.ts': ['manager/control/http/http.ts'],
   'manager/control/streams.ts': ['manager/history/index.ts'],
   'manager/control/versions.ts': ['manager/history/index.ts'],
   'manager/control/volumes.ts': ['manager/backup/index.ts'],

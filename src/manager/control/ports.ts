@@ -1,8 +1,21 @@
 /** Checks that the published ports of a service will do what its spec says. */
 import { PublishMode, type Service } from '../../../proto/gen/objects.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
 import { needsIngress } from '../allocator/index.ts'
-import { hasRoutes } from '../http-routes/http-services.ts'
+import { findPublisher, listProxyPorts } from '../facts/published-ports.ts'
+import { hasRoutes, publishes } from '../http-routes/http-services.ts'
 import type { ReadView } from '../store/contract.ts'
+
+/** Refuses a service that would take a port from the proxies. @throws invalid-argument `port-in-use` */
+export function checkHttpPorts(view: ReadView, service: Service): void {
+  const port = listProxyPorts(view).find((each) => publishes(service, each) && findPublisher(view, each) === undefined)
+  if (port === undefined) return
+  throw invalidArgument(
+    'port-in-use',
+    `port '${port}' is already in use by the HTTP ingress: remove it from the ports of the service, which needs only a route; or publish another port; or run "essaim http disable"`,
+    { facts: { field: 'EndpointSpec.Ports', port } },
+  )
+}
 
 /** Returns a warning for each port in host mode that cannot lead to the service's tasks. */
 export function portWarnings(view: ReadView, service: Service): readonly string[] {

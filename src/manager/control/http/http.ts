@@ -8,7 +8,7 @@ import type {
   UpdateHttpRequest,
 } from '../../../../proto/gen/control.ts'
 import { AcmeSettings, HttpSettings, type Cluster, type Service } from '../../../../proto/gen/objects.ts'
-import { failedPrecondition, invalidArgument, notFound } from '../../../shared/base/errors.ts'
+import { failedPrecondition, notFound } from '../../../shared/base/errors.ts'
 import { LIMITS, requireWithinLimit } from '../../../shared/base/limits.ts'
 import { asksForEncryption } from '../../../shared/networks/overlay-encryption.ts'
 import {
@@ -21,7 +21,7 @@ import {
 } from '../../../shared/http-routes/index.ts'
 import { certificateStates, validateAcmeSettings } from '../../acme/index.ts'
 import { findIngress } from '../../allocator/index.ts'
-import { declaredHttpServices, hasRoutes, publishes } from '../../http-routes/http-services.ts'
+import { declaredHttpServices, hasRoutes } from '../../http-routes/http-services.ts'
 import { findPublisher, listProxyPorts } from '../../facts/published-ports.ts'
 import { containerOf, isOnHostNetwork } from '../../facts/service-state.ts'
 import type { ReadView, WriteView } from '../../store/contract.ts'
@@ -151,17 +151,6 @@ function toState(view: ReadView, dateMs: number): HttpState {
       ...[...view.list('service')].flatMap((service) => specWarnings(view, service)),
     ],
   }
-}
-
-/** Refuses a service that would take a port from the proxies. @throws invalid-argument `port-in-use` */
-export function checkHttpPorts(view: ReadView, service: Service): void {
-  const port = listProxyPorts(view).find((each) => publishes(service, each) && findPublisher(view, each) === undefined)
-  if (port === undefined) return
-  throw invalidArgument(
-    'port-in-use',
-    `port '${port}' is already in use by the HTTP ingress: remove it from the ports of the service, which needs only a route; or publish another port; or run "essaim http disable"`,
-    { facts: { field: 'EndpointSpec.Ports', port } },
-  )
 }
 
 /** Returns the warnings about the routes of services, which clients print when they create or update them. */
