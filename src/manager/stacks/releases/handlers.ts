@@ -12,7 +12,7 @@ import type {
 import { findDeployer, mayDeploy, maySee, refusal } from '../../../shared/access/index.ts'
 import { endsWithin } from '../../../shared/base/clock.ts'
 import { readDate } from '../../../shared/base/dates.ts'
-import { conflict, invalidArgument, notFound, permissionDenied } from '../../../shared/base/errors.ts'
+import { conflict, hasCode, invalidArgument, notFound, permissionDenied } from '../../../shared/base/errors.ts'
 import type { Random } from '../../../shared/base/random.ts'
 import { Waiters } from '../../../shared/base/waiters.ts'
 import { SKIP_TRAFFIC_CHECK } from '../../../shared/releases/choices.ts'
@@ -82,10 +82,10 @@ export function releaseHandlers(parts: ReleaseHandlerParts) {
   return {
     /**
      * Returns the plan of a release without changing the store.
-     * @throws invalid-argument `bad-release`; the errors of `planRelease` in plan.ts
+     * @throws the errors of `planForUser`
      */
     async planRelease(request: ReleaseRequest, call: CallContext): Promise<ReleaseReply> {
-      return reply(planOnDraft(parts, request, call).shown)
+      return reply(planForUser(parts, request, call).shown)
     },
 
     /**
@@ -294,6 +294,21 @@ export function planOnDraft(
     samples: usage.samples(),
   }
   return store.draft((view) => planRelease({ ...context, view }, request))
+}
+
+/**
+ * A rollback may replace a running release. But until that release has ended, the history lacks its points and its
+ * result, so any other reason for a refusal would mislead.
+ * @throws conflict `release-in-progress`; the errors of `planOnDraft`
+ */
+function planForUser(parts: ReleaseHandlerParts, request: ReleaseRequest, call: CallContext): PlannedRelease {
+  try {
+    return planOnDraft(parts, request, call)
+  } catch (error) {
+    if (hasCode(error, 'no-rollback') || hasCode(error, 'no-data-rollback'))
+      parts.store.view((view) => requireNoRelease(view, request.stack))
+    throw error
+  }
 }
 
 /**

@@ -38,10 +38,10 @@ export function mayHaveMigratedAtStart(release: Release): boolean {
 }
 
 /**
- * Returns true if a data rollback may skip a volume whose best-effort point is missing. This requires a declared
- * migration. Without one, the volume might hold the database, such as an SQLite file.
+ * Returns true if a data rollback is worth advising although this best-effort point is missing, so that it may need
+ * `--keep`. This requires a declared migration. Without one, the volume might hold the database, as with SQLite.
  */
-export const isDispensable = (release: Release, { bestEffort, point }: ReleasePoint): boolean =>
+const isDispensable = (release: Release, { bestEffort, point }: ReleasePoint): boolean =>
   bestEffort !== undefined &&
   point === undefined &&
   release.steps.some(({ kind }) => kind === StepKind.JOB) &&

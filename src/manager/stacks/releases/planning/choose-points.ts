@@ -6,7 +6,7 @@ import { findServiceDatabase } from '../../../../shared/service-spec/databases.t
 import type { ReadView } from '../../../store/index.ts'
 import { listMigrationRuns } from '../../../volumes/index.ts'
 import { listWriters, mayBeUnsaved } from '../../../volumes/writers.ts'
-import { hasExchangedData, isDispensable, listChangedData } from '../model/data-history.ts'
+import { hasExchangedData, listChangedData } from '../model/data-history.ts'
 import { listLaterReleases, mayHaveMigratedAtStart } from '../model/data-history.ts'
 import { isOtherServer } from '../model/databases.ts'
 import type { Draft } from './draft.ts'
@@ -99,9 +99,11 @@ function listNeededPoints(
   for (const release of later) {
     for (const entry of listChangedData(view, release)) {
       const { volumeId, volumeName } = entry
-      if (seen.has(volumeId) || keep.includes(volumeName) || !isKnownTo(view, code, entry)) continue
+      if (seen.has(volumeId) || keep.includes(volumeName)) continue
+      const volume = view.get('volume', volumeId) ?? entry.point?.volume
+      if (volume === undefined || !isKnownTo(view, code, volume)) continue
       seen.add(volumeId)
-      if (!lacksUnsavedData(view, entry) && !isDispensable(release, entry)) needed.push({ release, entry })
+      if (!lacksUnsavedData(view, entry)) needed.push({ release, entry })
     }
   }
   return needed
@@ -128,9 +130,8 @@ function lacksUnsavedData(view: ReadView, { volumeId, database, point }: Release
 }
 
 /** Returns whether a service of `target` mounts the volume. The earlier code reads no volume that was added later. */
-function isKnownTo(view: ReadView, target: Release, { volumeId, point }: ReleasePoint): boolean {
-  const volume = view.get('volume', volumeId) ?? point?.volume
-  return volume !== undefined && listEntries(view, target).some(({ spec }) => listMountsOf(spec, volume).length > 0)
+export function isKnownTo(view: ReadView, target: Release, volume: Volume): boolean {
+  return listEntries(view, target).some(({ spec }) => listMountsOf(spec, volume).length > 0)
 }
 
 /**

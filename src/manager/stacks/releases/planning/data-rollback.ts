@@ -19,7 +19,7 @@ import { listMigrationRuns } from '../../../volumes/index.ts'
 import { findPasswordChange } from '../../../volumes/passwords.ts'
 import { mayBeUnsaved, UNSAVED } from '../../../volumes/writers.ts'
 import { listServices } from '../../../facts/stack-index.ts'
-import { choosePoints, OTHER_SOURCES, refuse } from './choose-points.ts'
+import { choosePoints, isKnownTo, OTHER_SOURCES, refuse } from './choose-points.ts'
 import {
   toRemainingMigration,
   findCodeAfter,
@@ -106,15 +106,18 @@ export function planDataRollback(draft: Draft, target: Release, keep: readonly s
   }
   for (const entry of listCurrentEntries(draft.writer)) {
     const others = listWrittenVolumes(view, entry).filter(({ id }) => volumes.every(({ volumeId }) => volumeId !== id))
-    for (const volume of others) {
-      const reason = mayBeUnsaved(view, volume) ? UNSAVED : undefined
-      draft.report({ kind: 'unrestored-data', source: volume.name, reason })
-    }
+    for (const volume of others)
+      draft.report({ kind: 'unrestored-data', source: volume.name, reason: explainStay(view, code, volume) })
     for (const { source } of listUnmanagedData(entry.spec))
       draft.report({ kind: 'unrestored-data', source, reason: undefined })
   }
   draft.report(...listEarlierAttempts(view, target, code))
   return code
+}
+
+function explainStay(view: ReadView, code: Release, volume: Volume): string | undefined {
+  if (!isKnownTo(view, code, volume)) return `release ${code.number} does not use it`
+  return mayBeUnsaved(view, volume) ? UNSAVED : undefined
 }
 
 /**

@@ -532,6 +532,44 @@ for (const [obstacle, change, message] of [
     await assert.rejects(scene.begin(WITH_DATA), { code: 'no-data-rollback', message })
   })
 
+test('a rollback that has no target yet says that a release is in progress', async () => {
+  const scene = await startShop({}, () => PointResult.create())
+  await scene.begin(version(2))
+  for (const request of [WITH_DATA, withData({ number: 1 }), toRollback(0)])
+    await assert.rejects(scene.plan(request), { code: 'release-in-progress', message: /release 2 .*in progress/ })
+})
+
+test('a rollback with data is planned during a release that has migrated, so that it can replace that', async () => {
+  const scene = await startShop()
+  const release = await scene.begin(version(2))
+  await runUntil(scene, () => startsOf(scene, 'app:2').length > 1)
+  assert.equal((await scene.get(release)).State, 'running')
+  assert.ok((await scene.plan(WITH_DATA)).Changes.some(({ Kind, Name }) => Kind === 'volume' && Name === 'shop_db'))
+})
+
+const SLOT_VOLUME = 'shop_web.uploads.1'
+const WITH_SLOT_VOLUME = { web: { replicas: 1, imageVolumes: ['/uploads'] } }
+
+test('a slot volume without a point stops a rollback with data, although the migration has its points', async () => {
+  const scene = await startShop(WITH_SLOT_VOLUME, (name) => (name === SLOT_VOLUME ? NO_SPACE : undefined))
+  assert.equal((await scene.deploy(version(2, WITH_SLOT_VOLUME))).State, 'complete')
+  await assert.rejects(scene.plan(WITH_DATA), /no restore point of shop_web.uploads.1, .*"--keep shop_web.uploads.1"/)
+  await scene.deploy(withData({ keep: [SLOT_VOLUME] }))
+  assert.deepEqual(
+    ['shop_db', SLOT_VOLUME].map((name) => volumeOf(scene, name).epoch),
+    [1, 0],
+  )
+})
+
+test('a rollback with data says why a slot volume of the newer image stays', async () => {
+  const scene = await startShop({ web: { replicas: 1, imageVolumes: [] } })
+  await scene.deploy(version(2, WITH_SLOT_VOLUME))
+  assert.match(
+    (await scene.plan(WITH_DATA)).Warnings.join(),
+    /uploads.1 stays as it is now, because release 1 does not/,
+  )
+})
+
 test('a volume that the user keeps does not roll back, although it has a point', async () => {
   const scene = await startShop()
   await scene.deploy(version(2))
