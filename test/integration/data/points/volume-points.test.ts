@@ -613,6 +613,7 @@ test('a node reports the volumes that are too busy or too large for periodic poi
   for (const name of ['db', 'videos']) await create(name, name, 'shop')
   const listObstacles = () => points.periodic.listCoverage().flatMap(({ obstacle }) => obstacle ?? [])
   assert.deepEqual(listObstacles(), [])
+  assign('db', { sizeBytes: 20e9 })
   assign('videos', { sizeBytes: 51e9 })
   isTooBusy = () => true
   await passMinutes(6)

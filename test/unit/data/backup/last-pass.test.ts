@@ -10,10 +10,13 @@ interface Scene {
   readonly fileMs?: number
   readonly patienceMs?: number
   readonly failedPauses?: number
+  /** Each later pass takes a second. */
+  readonly firstPassMs?: number
 }
 
-/** Returns the times at which pauses of up to 500 ms have begun, and the error. Each pass takes a second. */
-async function capture({ scanMs = 50, busyUntilMs = 0, fileMs = 5_000, patienceMs = 0, failedPauses = 0 }: Scene) {
+/** Returns the times at which pauses of up to 500 ms have begun, and the error. */
+async function capture(scene: Scene) {
+  const { scanMs = 50, busyUntilMs = 0, fileMs = 5_000, patienceMs = 0, failedPauses = 0, firstPassMs = 1_000 } = scene
   let nowMs = 0
   const real = systemClock()
   const after: Clock['after'] = (delayMs, run) => {
@@ -22,7 +25,7 @@ async function capture({ scanMs = 50, busyUntilMs = 0, fileMs = 5_000, patienceM
   }
   const copy = {
     mark: undefined,
-    pass: async () => ({ wallMs: (nowMs += 1_000), bootMs: 0 }),
+    pass: async () => ({ wallMs: (nowMs += nowMs === 0 ? firstPassMs : 1_000), bootMs: 0 }),
     async forecast() {
       const changesMs = nowMs < busyUntilMs ? fileMs : 10
       return { scanMs, changesMs, slowest: { name: 'base/5/1', ms: changesMs } }
@@ -43,6 +46,12 @@ test('the pause waits for the end of a checkpoint', async () => {
   assert.equal(error, '')
   assert.equal(pausesMs.length, 1)
   assert.ok(pausesMs[0]! >= 270_000 && pausesMs[0]! < 280_000)
+})
+
+test('the first copy of a database of 20 GB does not use up the time to wait for its checkpoint', async () => {
+  const firstPassMs = 22 * 60_000
+  const { pausesMs, error } = await capture({ firstPassMs, busyUntilMs: firstPassMs + 270_000, patienceMs: 600_000 })
+  assert.deepEqual([error, pausesMs.length], ['', 1])
 })
 
 test('no pause begins if a large file never rests, and the error names the file', async () => {

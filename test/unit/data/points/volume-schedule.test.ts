@@ -1,6 +1,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { MAX_INCREMENTAL_BYTES } from '../../../../src/data/points/capture.ts'
 import { computeIntervalMs, computeMaxPauseMs } from '../../../../src/data/points/schedule.ts'
+import { computeLack, toNeed } from '../../../../src/shared/disk/plan.ts'
 
 const MINUTE = 60_000
 const CHANGED = { isChanging: true, tookMs: 2_000, costBytes: 20e6, failures: 0 }
@@ -22,4 +24,13 @@ for (const [volume, outcome, sharers, minutes] of [
 test('only a volume with very many files may pause longer, and never for more than ten seconds', () => {
   const pausesMs = [0, 50_000, 500_000, 5_000_000].map((entries) => computeMaxPauseMs(500, entries))
   assert.deepEqual(pausesMs, [500, 500, 5_000, 10_000])
+})
+
+test('a database of 20 GB gets periodic copies if 11 GB stay free, at least hourly while its changes are few', () => {
+  const bytes = 20e9
+  const need = toNeed({ purpose: 'periodic point', place: 'disk', bytes })
+  const lacks = [31e9, 30e9].map((freeBytes) => computeLack(need, { totalBytes: 80e9, freeBytes })?.bytes)
+  assert.ok(bytes <= MAX_INCREMENTAL_BYTES)
+  assert.deepEqual(lacks, [undefined, 1e9])
+  assert.equal(computeIntervalMs({ ...CHANGED, costBytes: bytes, tookMs: 12 * MINUTE }, 1), 60 * MINUTE)
 })
