@@ -1,11 +1,12 @@
-/** A backup of a large volume continues the copy of the backup before. */
+/** A backup of a large volume continues the copy of the backup before. A crash spoils neither it nor a point. */
 // Needs: restic rclone
 import assert from 'node:assert/strict'
 import { globSync, mkdtempSync, rmSync, statSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, before, test } from 'node:test'
-import { backupsOf, inTask, shell } from '../kit/backup-cluster.ts'
+import { setTimeout as delay } from 'node:timers/promises'
+import { backupsOf, inTask, shell, tryShell } from '../kit/backup-cluster.ts'
 import { eventually, TestCluster, type TestHost } from '../kit/cluster.ts'
 
 const DESCRIBE = `find . -printf '%p %y %m %n %T@\\n' | sort | md5sum; find . -type f | sort | xargs md5sum | md5sum`
@@ -51,6 +52,37 @@ test('another backup copies no unchanged file, and has the changes that keep the
   assert.equal(statSync(copy).ctimeMs, ctimeMs)
   await shell(m1, 'essaim backup restore --as restored files')
   assert.equal(await inVolume('restored', DESCRIBE), files)
+})
+
+/** Kills essaimd as soon as the command has begun a new directory that matches the pattern, and starts it again. */
+async function killDuring(command: string, pattern: string): Promise<void> {
+  const list = (): readonly string[] => globSync(join(m1.dataRoot, pattern))
+  const earlier = list()
+  const ended = tryShell(m1, command)
+  while (list().every((path) => earlier.includes(path)))
+    assert.equal(await Promise.race([ended, delay(2)]), undefined, `${command} has made no copy`)
+  await m1.killDaemon('SIGKILL')
+  await ended
+  await m1.startDaemon()
+}
+
+test('after essaimd was killed during a point and during a backup, earlier and later ones are exact', async () => {
+  const createPoint = (): Promise<string> => shell(m1, 'essaim volume point create files 2>/dev/null')
+  const earlier = { files: await inVolume('files', DESCRIBE), point: await createPoint() }
+  await inVolume('files', 'printf now 1<> small; printf col 1<> large; touch -d @5 large small')
+  const files = await inVolume('files', DESCRIBE)
+  await killDuring('essaim volume point create files', 'volumes/@points/*/_data/many')
+  const point = await eventually('another point', createPoint)
+  await killDuring('essaim backup now files', 'backup/*/many')
+  await eventually('another backup', () => shell(m1, 'essaim backup now files'))
+  await shell(
+    m1,
+    `essaim volume restore --as of-earlier --point ${earlier.point} files`,
+    `essaim volume restore --as of-later --point ${point} files`,
+    'essaim backup restore --as of-backup files',
+  )
+  assert.equal(await inVolume('of-earlier', DESCRIBE), earlier.files)
+  for (const name of ['of-later', 'of-backup']) assert.equal(await inVolume(name, DESCRIBE), files)
 })
 
 test('the copy for backups is deleted with its volume', async () => {

@@ -10,7 +10,7 @@ export const BACKUP_PAGE = commandsOf(join(ROOT, 'docs/guides/backups.md'))
 export const RECOVERY_PAGE = commandsOf(join(ROOT, 'docs/guides/recovery.md'))
 
 /** Runs shell lines with `essaim` and `docker` pointing at the host. */
-async function tryShell(host: TestHost, ...lines: readonly string[]): Promise<CommandResult> {
+export async function tryShell(host: TestHost, ...lines: readonly string[]): Promise<CommandResult> {
   using session = new Shell(host)
   return await session.try(lines.join('\n'))
 }
