@@ -3240,6 +3240,12 @@ paths:
           schema:
             default: ""
             type: string
+        - name: check
+          in: query
+          description: Also asks the backup target whether it has the listed backups. This can take 15 s.
+          schema:
+            default: false
+            type: boolean
       responses:
         "200":
           description: Success.
@@ -8715,6 +8721,9 @@ components:
               items:
                 type: string
               description: Empty.
+            TargetProblem:
+              description: "Only with `check`: why some of the listed backups cannot be restored now."
+              type: string
           required:
             - Entries
             - SilentNodes
@@ -8729,6 +8738,8 @@ components:
               items:
                 type: string
               description: The hostnames of nodes that may have further points, and have not responded.
+            TargetProblem:
+              type: string
           required:
             - PartialEntries
             - SilentNodes

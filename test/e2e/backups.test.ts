@@ -146,7 +146,9 @@ test('without its target, a backup fails visibly and a restore changes nothing',
     'the state to be saved',
     async () => Date.parse((await backupsOf(m1, '(cluster)')).Next!) > Date.now(),
   )
+  assert.match(await shell(m1, 'essaim volume history db-log'), / backup /)
   renameSync(target, `${target}.away`)
+  assert.match(await failure(m1, 'essaim volume history db-log'), /target cannot be read: .* has no backups of a/)
   assert.match(await failure(m1, 'essaim backup now db-log'), /db-data on w1: failed: .* has no backups of a cluster/)
   await warnings(/The backup of (volume db-log on w1|the cluster's state) has failed/)
   assert.match(await shell(m1, 'essaim volume ls'), /db-log .* failed/)
@@ -159,6 +161,15 @@ test('without its target, a backup fails visibly and a restore changes nothing',
   assert.equal(existsSync(target), false)
   assert.equal(await inTask(w1, 'db', 'cat /data/note'), 'first')
   renameSync(`${target}.away`, target)
+})
+
+test('the history of a volume names a backup that the target has lost', async () => {
+  const id = (await shell(m1, `essaim volume history db-log | awk '/ backup / { print $1; exit }'`)).trim()
+  const [snapshot = ''] = globSync(join(target, `*/snapshots/${id}*`))
+  renameSync(snapshot, `${target}.snapshot`)
+  const output = await failure(m1, 'essaim volume history db-log')
+  renameSync(`${target}.snapshot`, snapshot)
+  assert.match(output, new RegExp(`the backup target no longer has ${id}$`, 'm'))
 })
 
 test('a dump that fails is no backup of any volume of its task, even if its node is killed', async () => {

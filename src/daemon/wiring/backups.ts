@@ -41,6 +41,7 @@ const CALLS = [
   'backup.test',
   'backup.test-plan',
   'backup.jobs',
+  'backup.list-snapshots',
 ] as const
 const STREAMS = ['backup.repository', 'backup.restore-stream', 'backup.export-volumes', 'backup.export-image'] as const
 

@@ -21,6 +21,7 @@ interface Needs {
 const load = () => import('../../data/history/index.ts')
 const loadLosses = () => import('../../data/history/losses.ts')
 const loadManual = () => import('../../data/history/manual-points.ts')
+const loadCheck = () => import('../../data/history/target-check.ts')
 const loadPurges = () => import('./volume-purge.ts')
 
 function servePoints(peers: Peers, points: RestorePoints): void {
@@ -54,6 +55,10 @@ export function createVolumeHistory({ clock }: Basics, needs: Needs): NodePart {
     routes: volumeHistoryRoutes({
       nowMs: () => clock.wallMs(),
       read: async (reference, call) => (await load()).readHistory(components, reference, call),
+      async findTargetProblem(entries, call) {
+        const nodeId = needs.swarm.identity()?.nodeId ?? ''
+        return (await loadCheck()).findTargetProblem({ ...components, nodeId }, entries, call)
+      },
       restore: async (request, call) => (await load()).restoreFromHistory(components, request, call),
       listLosses: async (signal) => (await loadLosses()).listLosses(components, signal),
       createPoint: async (request, call) => (await loadManual()).createPoint(components, request, call),

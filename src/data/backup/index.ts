@@ -25,6 +25,7 @@ import { testRestore } from './restore-test.ts'
 import { RestoreServer, restoreVolumes } from './restores.ts'
 import { restoreImage } from './saved-images.ts'
 import { enableBackups, planBackups } from './settings.ts'
+import { SnapshotLister } from './snapshot-lister.ts'
 
 export type BackupComponents = CoordinatorComponents &
   BackupNodeComponents &
@@ -40,6 +41,7 @@ export function createBackups(components: BackupComponents) {
   const restores = new RestoreServer(components)
   const copier = new VolumeCopier(components)
   const mirrors = new Mirrors(components)
+  const snapshots = new SnapshotLister(components)
   const commands: BackupCommands = {
     plan: (request, signal) => planBackups(components, request, signal),
     enable: (request, signal) => enableBackups(components, request, signal).finally(components.wake),
@@ -55,6 +57,7 @@ export function createBackups(components: BackupComponents) {
     'backup.test': (request, context) => testRestore(components, request, context),
     'backup.test-plan': async ({ token }, { caller }) => coordinator.permits.readPlan(token, caller.nodeId),
     'backup.jobs': async () => coordinator.listJobs(),
+    'backup.list-snapshots': ({ repositories }, { signal }) => snapshots.list(repositories, signal),
     'backup.restore': (request, context) => restores.describe(request, context),
     'backup.command': (request, { signal }) => coordinator.execute(request, signal),
   }

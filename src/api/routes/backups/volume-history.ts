@@ -33,6 +33,7 @@ export interface VolumePurges {
 
 export interface VolumeHistoryDeps {
   read(reference: string, call: Call): Promise<VolumeHistory>
+  findTargetProblem(entries: readonly VolumeHistoryEntry[], call: Call): Promise<string | undefined>
   restore(request: HistoryRestoreRequest & { readonly atMs: number }, call: Call): Promise<readonly RestoredEntry[]>
   purges(): Promise<VolumePurges>
   createPoint(request: ManualPointRequest, call: Call): Promise<ManualPoint>
@@ -45,7 +46,13 @@ const toCall = (caller: Caller): Call => ({ deployer: deployerOf(caller), signal
 
 export function volumeHistoryRoutes(deps: VolumeHistoryDeps): readonly ApiRoute[] {
   return [
-    ownRoute('GET /volume-history', (ctx) => deps.read(ctx.query.volume, toCall(ctx))),
+    ownRoute('GET /volume-history', async (ctx) => {
+      const history = await deps.read(ctx.query.volume, toCall(ctx))
+      if (!ctx.query.check) return history
+      const entries = 'Entries' in history ? history.Entries : history.PartialEntries
+      const TargetProblem = await deps.findTargetProblem(entries, toCall(ctx))
+      return TargetProblem === undefined ? history : { ...history, TargetProblem }
+    }),
     ownRoute('GET /volume-history/losses', ({ signal }) => deps.listLosses(signal)),
     ownRoute('POST /volume-history/restore', (ctx) =>
       deps.restore({ ...ctx.body, atMs: parseTime(ctx.body.At, deps.nowMs()) }, toCall(ctx)),

@@ -35,11 +35,14 @@ export const VolumeHistory = z.union([
     Entries: z.array(VolumeHistoryEntry),
     /** Empty. */
     SilentNodes: TEXTS,
+    /** Only with `check`: why some of the listed backups cannot be restored now. */
+    TargetProblem: z.optional(TEXT),
   }),
   z.object({
     PartialEntries: z.array(VolumeHistoryEntry),
     /** The hostnames of nodes that may have further points, and have not responded. */
     SilentNodes: TEXTS,
+    TargetProblem: z.optional(TEXT),
   }),
 ])
 export type VolumeHistory = Infer<typeof VolumeHistory>
@@ -92,6 +95,8 @@ export const VOLUME_HISTORY_ROUTES = {
     query: z.object({
       /** NAME, NAME@NODE or an id. Without it, the removed volumes that can be restored are listed. */
       volume: z._default(TEXT, ''),
+      /** Also asks the backup target whether it has the listed backups. This can take 15 s. */
+      check: z._default(FLAG, false),
     }),
     reply: VolumeHistory,
   },

@@ -99,6 +99,8 @@ export const BACKUP_CALLS = {
   'backup.save': { callers: MANAGERS, request: SAVE_REQUEST, reply: SAVE_REPLY },
   /** A manager asks the coordinator what it is doing. */
   'backup.jobs': { callers: MANAGERS, request: NOTHING, reply: listOf(JOB_STATE) },
+  /** A manager asks one that reaches the target for the ids of the snapshots in these repositories. */
+  'backup.list-snapshots': { callers: MANAGERS, request: z.object({ repositories: TEXTS }), reply: TEXTS },
   /** The coordinator lets a node test the backups of its volumes. */
   'backup.test': { callers: MANAGERS, request: TEST_REQUEST, reply: TEST_REPLY },
   /** The coordinator lets a manager save an image. */
