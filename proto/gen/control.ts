@@ -256,7 +256,11 @@ export interface UpdateServiceRequest {
     | number
     | undefined;
   /** If a release has deployed the service, choose the order of the update as a release would. */
-  readonly choosesOrder?: boolean | undefined;
+  readonly choosesOrder?:
+    | boolean
+    | undefined;
+  /** The user has asked for `spec.rebalance` in this update, even if the service already has it. */
+  readonly demandsRebalance?: boolean | undefined;
 }
 
 /** Without the specs, so that viewers may see it. */
@@ -2074,6 +2078,7 @@ function createBaseUpdateServiceRequest(): UpdateServiceRequest {
     user: undefined,
     toVersion: undefined,
     choosesOrder: undefined,
+    demandsRebalance: undefined,
   };
 }
 
@@ -2102,6 +2107,9 @@ export const UpdateServiceRequest = {
     }
     if (message.choosesOrder !== undefined) {
       writer.uint32(1280).bool(message.choosesOrder);
+    }
+    if (message.demandsRebalance !== undefined) {
+      writer.uint32(1288).bool(message.demandsRebalance);
     }
     return writer;
   },
@@ -2169,6 +2177,13 @@ export const UpdateServiceRequest = {
 
           message.choosesOrder = reader.bool();
           continue;
+        case 161:
+          if (tag !== 1288) {
+            break;
+          }
+
+          message.demandsRebalance = reader.bool();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -2193,6 +2208,7 @@ export const UpdateServiceRequest = {
     message.user = object.user ?? undefined;
     message.toVersion = object.toVersion ?? undefined;
     message.choosesOrder = object.choosesOrder ?? undefined;
+    message.demandsRebalance = object.demandsRebalance ?? undefined;
     return message;
   },
 };

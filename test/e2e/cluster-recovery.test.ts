@@ -7,7 +7,7 @@ import { dirname, join } from 'node:path'
 import { after, before, test } from 'node:test'
 import { setTimeout as delay } from 'node:timers/promises'
 import type { BackupSubject } from '../../src/shared/api-types/backups.ts'
-import { backupsOf, inTask, RECOVERY_PAGE } from '../kit/backup-cluster.ts'
+import { backupsOf, failure, inTask, RECOVERY_PAGE } from '../kit/backup-cluster.ts'
 import { eventually, TestCluster, type TestHost } from '../kit/cluster.ts'
 import { Shell } from '../kit/shell.ts'
 
@@ -171,5 +171,5 @@ test('the recovery ends with the command that spreads the volumes, which --rebal
     /^ +essaim volume move shop_(db|uploads) NODE {2}# was on (m1|w1)$/.exec(command) ?? assert.fail(restoreReport)
   await run(new1, command.replace('NODE', 'new2'))
   await inTask(new2, volume === 'db' ? 'shop_db' : 'shop_web', 'test -e /data/table || test -e /uploads/schema')
-  assert.match(await run(new1, 'essaim service update --detach --rebalance shop_db'), /moves none of its tasks/)
+  assert.match(await failure(new1, 'essaim service update --detach --rebalance shop_db'), /moves none of its tasks/)
 })

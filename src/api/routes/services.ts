@@ -98,6 +98,7 @@ async function update(ctx: RouteContext, deps: ServiceRouteDeps): Promise<void> 
         rollback: rollback === 'previous',
         toVersion,
         ...(ctx.query.flag('chooseOrder') && { choosesOrder: true }),
+        ...(ctx.query.flag('demandRebalance') && { demandsRebalance: true }),
         user: ctx.user && nameOf(ctx.user),
         registryAuthFrom: ctx.query.text('registryAuthFrom') ?? '',
       },

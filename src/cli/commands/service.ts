@@ -85,6 +85,8 @@ interface UpdateExtras {
   readonly resolveImage?: boolean
   /** The user has named the order of the update. */
   readonly hasOrder?: boolean
+  /** The user has given `--rebalance`. It is refused if no task can move, even if the service has it already. */
+  readonly demandsRebalance?: boolean
 }
 
 async function sendUpdate(
@@ -100,6 +102,7 @@ async function sendUpdate(
       registryAuthFrom: extras.auth === undefined ? 'spec' : undefined,
       rollback: extras.rollback,
       chooseOrder: extras.hasOrder === true || service.Spec.Labels?.[STACK_LABEL] === undefined ? undefined : '1',
+      demandRebalance: extras.demandsRebalance === true ? '1' : undefined,
       resolveImage: extras.resolveImage === true ? undefined : '0',
     },
     body: spec,
@@ -134,6 +137,7 @@ const update: CommandSpec = {
       const image = String((spec['TaskTemplate'] as { ContainerSpec: { Image: string } }).ContainerSpec.Image)
       await sendUpdate(cli, service, withOwnFields(spec, service.Spec), {
         hasOrder: options['updateOrder'] !== undefined,
+        demandsRebalance: options['rebalance'] === true,
         resolveImage: options['image'] !== undefined && options['resolveImage'] !== false,
         auth: options['withRegistryAuth'] === true ? registryAuthOf(cli.configDir, image, 'refused') : undefined,
       })

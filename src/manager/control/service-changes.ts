@@ -21,10 +21,11 @@ import { withNeededSharing } from '../volumes/databases.ts'
 import { withInheritedPlaces } from '../volumes/index.ts'
 import { permitEmptyStart, withEmptyStart } from '../volumes/leaving.ts'
 import { checkMountDrivers } from '../volumes/mount-drivers.ts'
-import { volumeWarnings, warnOfIdleRebalance, warnOfKeptVolumes } from '../volumes/warnings.ts'
+import { volumeWarnings, warnOfKeptVolumes } from '../volumes/warnings.ts'
 import { checkPorts, checkReferences, resolveNetworks } from './dependencies.ts'
 import { withMigratedTraits, keepMigratedData } from './migrated-data.ts'
 import { checkHttpPorts, portWarnings } from './ports.ts'
+import { warnOfIdleRebalance } from './rebalance.ts'
 import { requireFreeName } from './refusals.ts'
 import { withRegistryAuth } from './registry-logins.ts'
 import { checkServiceLimits } from './validate/service-limits.ts'
@@ -95,7 +96,7 @@ export function changeService(
         ...checkLabels(view, next),
         ...portWarnings(view, next),
         ...ignoredReplicas(service, next),
-        ...warnOfIdleRebalance(service, next),
+        ...warnOfIdleRebalance(view, service, next),
         ...(request.isPlanned === true ? [] : warnOfKeptVolumes(service, request.spec)),
       ]
   const ordered = request.choosesOrder === true ? withChosenOrder(view, next, samples) : next

@@ -18,7 +18,7 @@ import {
 } from './databases.ts'
 import { describeStranding } from './displaced.ts'
 import { traitsOf } from './drivers.ts'
-import { driverOfMount, keepsData, listImageVolumes, servicesUsing, trackedMounts } from './mounts.ts'
+import { driverOfMount, listImageVolumes, servicesUsing, trackedMounts } from './mounts.ts'
 import { describeLostDatabase, listLeftMounts } from './separation.ts'
 import { listDirectoryNames } from './directories.ts'
 
@@ -62,13 +62,6 @@ export function warnOfLostData(view: ReadView, old: Service): readonly string[] 
   // Treat bind mounts as empty: the source may be a socket, and this function cannot query the nodes.
   const left = listLeftMounts(view, old, next, (_nodeId, source) => source.startsWith('/'))
   return left.map(({ source, target }) => `${name}: the volume ${source} is no longer at ${target}; ${remedy}`)
-}
-
-/** Returns a warning if an update turns on `rebalance`, which never copies data. */
-export function warnOfIdleRebalance(old: Service, next: Service): readonly string[] {
-  if (next.spec?.rebalance !== true || old.spec?.rebalance === true || !keepsData(next)) return []
-  const advice = '"essaim volume move VOLUME NODE" moves a volume with its tasks'
-  return [`${nameOf(next)}: --rebalance moves none of its tasks, because they have volumes; ${advice}`]
 }
 
 /** Returns a warning for each slot volume that stays although the client's spec lacks it. */

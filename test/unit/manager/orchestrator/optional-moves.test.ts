@@ -50,7 +50,12 @@ const STAYING: Readonly<Record<string, PartialSpec>> = {
 for (const cause of ['memory', 'rebalance'] as const) {
   for (const [what, spec] of Object.entries(STAYING))
     test(`a task with ${what} is not moved for ${cause}`, async () => {
-      const { cluster } = await start(cause, spec)
+      const { cluster } = await start(cause, { ...spec, rebalance: false })
+      // A command would be refused, but a release can set it.
+      await cluster.store.update((view) => {
+        const service = view.byName('service', 'web')[0]!
+        view.update('service', { ...service, spec: { ...service.spec!, rebalance: CAUSES[cause].rebalance } })
+      })
       await cluster.addNode(1_000 * MIB)
       await cluster.clock.run(5 * MINUTE_MS)
       assert.deepEqual([cluster.moves, cluster.homes('web')], [[], ['n1', 'n1']])
