@@ -113,7 +113,9 @@ export class HistoryRecorder implements LeaderLoop {
     if (Level === 'info' || Task === undefined || !Stack) return {}
     const all = this.#store.view((view) => this.#listStackPasswords?.(view, Stack)) ?? []
     const fitting = [...all].filter(([value, name]) => value.length + name.length <= MAX_PASSWORD_LENGTH)
-    return Object.fromEntries(fitting.slice(0, MAX_PASSWORDS))
+    // The many lines of a private key must not displace the other variables.
+    const byName = [...Map.groupBy(fitting, ([, name]) => name).values()].sort((a, b) => a.length - b.length)
+    return Object.fromEntries(byName.flat().slice(0, MAX_PASSWORDS))
   }
 
   #add({ Text, Node, ...event }: HistoryEvent, count: number): void {
