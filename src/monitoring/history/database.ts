@@ -16,8 +16,10 @@ import {
   type RecordQuery,
   type HistoryRecord,
 } from './contract.ts'
-import { enableShrinking } from './sqlite.ts'
+import { prepareFile } from './sqlite.ts'
 
+/** See docs/design/records.md#format-versions. */
+const FORMAT = 1
 const SCHEMA = `
   PRAGMA journal_mode = WAL;
   PRAGMA journal_size_limit = 1000000;
@@ -63,7 +65,7 @@ export class HistoryDatabase {
     try {
       // Otherwise SQLite needs a further file for shared memory, which it cannot create on a full disk.
       this.#db.exec('PRAGMA locking_mode = EXCLUSIVE')
-      enableShrinking(this.#db)
+      prepareFile(this.#db, FORMAT)
       this.#db.exec(SCHEMA)
       this.#db
         .prepare('INSERT INTO own SELECT ?, 0 WHERE NOT EXISTS (SELECT 1 FROM own)')

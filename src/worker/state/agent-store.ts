@@ -16,9 +16,13 @@ import {
 } from '../../../proto/gen/dispatcher.ts'
 import { Config, Network, Task, TaskState, TaskStatus, Volume } from '../../../proto/gen/objects.ts'
 import { bestEffort } from '../../shared/base/best-effort.ts'
+import { requireKnownFormat } from '../../shared/base/format-version.ts'
 import { whenSettled } from '../../shared/base/lifecycle.ts'
 import type { AssignedItems, ItemChange, ItemKind } from './assignment-set.ts'
 import { LevelDatabase, type AgentDatabase, type Operation } from './level-database.ts'
+
+/** A database without a version has format 1. See docs/design/records.md#format-versions. */
+const FORMAT = 1
 
 export interface KeptState {
   readonly items: Pick<AssignedItems, KeptKind>
@@ -96,6 +100,7 @@ export class AgentStore {
    * Opens the database and returns the state of this node. Deletes the state of another node. A database that is
    * corrupt, or unreadable because the disk is full, is replaced with an empty one: the managers send everything again.
    * @param onCorruption called with the error before a corrupt database is deleted
+   * @throws failed-precondition `format-too-new`
    */
   async open(nodeId: string, onCorruption: (error: unknown) => void = () => undefined): Promise<KeptState> {
     try {
@@ -109,8 +114,14 @@ export class AgentStore {
     await this.#db.remove()
     this.#mustReopen = true
     // If the disk is full, this is written later.
-    await bestEffort("store the node's id", () => this.writeFacts({ nodeId }))
-    return keptState([['fact:nodeId', text(nodeId)]])
+    const facts = [
+      ['fact:format', text(String(FORMAT))],
+      ['fact:nodeId', text(nodeId)],
+    ] as const
+    await bestEffort("store the node's id", () =>
+      this.#write(facts.map(([key, value]) => ({ type: 'put', key, value }))),
+    )
+    return keptState(facts)
   }
 
   /** Deletes everything, because the node has left the cluster. */
@@ -205,7 +216,6 @@ export class AgentStore {
     readonly managers?: ManagerList
     readonly dataPathPort?: number
     readonly clusterId?: string
-    readonly nodeId?: string
   }): Promise<void> {
     const operations: Operation[] = []
     if (facts.managers !== undefined) {
@@ -214,7 +224,6 @@ export class AgentStore {
     if (facts.dataPathPort !== undefined) {
       operations.push({ type: 'put', key: 'fact:dataPathPort', value: text(String(facts.dataPathPort)) })
     }
-    if (facts.nodeId !== undefined) operations.push({ type: 'put', key: 'fact:nodeId', value: text(facts.nodeId) })
     if (facts.clusterId !== undefined)
       operations.push({ type: 'put', key: 'fact:clusterId', value: text(facts.clusterId) })
     return this.#write(operations)
@@ -298,6 +307,7 @@ async function keptState(
     }
   }
   const number = (name: string): number => Number(Buffer.from(facts.get(name) ?? []).toString() || '0')
+  requireKnownFormat("the agent's database", number('format'), FORMAT)
   return {
     items,
     statuses,

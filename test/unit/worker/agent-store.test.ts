@@ -105,6 +105,27 @@ test('what was kept for another node is forgotten', async (context) => {
   await again.close()
 })
 
+async function applyOperation(path: string, operation: Operation): Promise<void> {
+  const database = new LevelDatabase(path)
+  await database.open()
+  await database.batch([operation], { sync: true })
+  await database.close()
+}
+
+test('a database of a later format is refused and kept, and one without a format opens', async (context) => {
+  const path = await directory(context)
+  await (await written(path)).close()
+  await applyOperation(path, { type: 'put', key: 'fact:format', value: Buffer.from('2') })
+  const refusing = new AgentStore(path)
+  await assert.rejects(refusing.open('w1'), { code: 'format-too-new', facts: { found: 2, supported: 1 } })
+  await refusing.close()
+
+  await applyOperation(path, { type: 'del', key: 'fact:format' })
+  const again = new AgentStore(path)
+  assert.equal((await again.open('w1')).items.tasks.size, 2)
+  await again.close()
+})
+
 const corruptions: readonly (readonly [sentence: string, corrupt: (path: string) => Promise<void>])[] = [
   ['an empty CURRENT, as after a power cut', (path) => writeFile(join(path, 'CURRENT'), '')],
   [
@@ -160,7 +181,7 @@ test('failed writes are retried, and do not prevent leaving', async () => {
   await assert.rejects(store.writeFacts({ clusterId: 'c1' }), /no space left/)
   isFull = false
   await store.writeFacts({ dataPathPort: 4790 })
-  assert.deepEqual([...disk.keys()].sort(), ['fact:clusterId', 'fact:dataPathPort', 'fact:nodeId'])
+  assert.deepEqual([...disk.keys()].sort(), ['fact:clusterId', 'fact:dataPathPort', 'fact:format', 'fact:nodeId'])
   isFull = true
   await assert.rejects(store.writeFacts({ clusterId: 'c2' }), /no space left/)
   await store.remove()

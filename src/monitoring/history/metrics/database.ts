@@ -8,10 +8,12 @@ import { DatabaseSync } from 'node:sqlite'
 import type { DateRange } from '../../../shared/base/clock.ts'
 import { toPossibleDates } from '../../../shared/base/dates.ts'
 import { pathExists } from '../../../shared/base/read-state.ts'
-import { enableShrinking, isCorruption } from '../sqlite.ts'
+import { isCorruption, prepareFile } from '../sqlite.ts'
 import { AT, COLUMNS, type Sample } from './samples.ts'
 import { HOUR_MS, RETENTION_MS, TIERS, type SeriesLayer, type SeriesQuery, type Source, type Tier } from './tiers.ts'
 
+/** See docs/design/records.md#format-versions. */
+const FORMAT = 1
 /** Rows are ordered by time, so that a write touches few pages. `step` is the time divided by the tier's step. */
 const SCHEMA = `
   BEGIN;
@@ -94,7 +96,7 @@ export class MetricsDatabase {
   #use<T>(tier: Tier, work: (db: DatabaseSync) => T): T | undefined {
     const db = new DatabaseSync(join(this.#directory, tier.file))
     try {
-      enableShrinking(db)
+      prepareFile(db, FORMAT)
       db.exec(SCHEMA)
       return work(db)
     } catch (error) {
