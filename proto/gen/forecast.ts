@@ -25,8 +25,6 @@ export interface Forecast {
   readonly tasks: readonly TaskFate[];
   readonly volumes: readonly VolumeFate[];
   readonly pauses: readonly ServicePause[];
-  /** Always true. Without it, a manager of 0.6.0 ignores `pauses`. */
-  readonly isComplete: boolean;
 }
 
 /** A service that would have no serving task for a while. */
@@ -173,7 +171,7 @@ export const ForecastRequest = {
 };
 
 function createBaseForecast(): Forecast {
-  return { tasks: [], volumes: [], pauses: [], isComplete: false };
+  return { tasks: [], volumes: [], pauses: [] };
 }
 
 export const Forecast = {
@@ -186,9 +184,6 @@ export const Forecast = {
     }
     for (const v of message.pauses) {
       ServicePause.encode(v!, writer.uint32(26).fork()).ldelim();
-    }
-    if (message.isComplete !== false) {
-      writer.uint32(32).bool(message.isComplete);
     }
     return writer;
   },
@@ -221,13 +216,6 @@ export const Forecast = {
 
           message.pauses.push(ServicePause.decode(reader, reader.uint32()));
           continue;
-        case 4:
-          if (tag !== 32) {
-            break;
-          }
-
-          message.isComplete = reader.bool();
-          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -245,7 +233,6 @@ export const Forecast = {
     message.tasks = object.tasks?.map((e) => TaskFate.fromPartial(e)) || [];
     message.volumes = object.volumes?.map((e) => VolumeFate.fromPartial(e)) || [];
     message.pauses = object.pauses?.map((e) => ServicePause.fromPartial(e)) || [];
-    message.isComplete = object.isComplete ?? false;
     return message;
   },
 };

@@ -35,7 +35,7 @@ export function forecastNodes(
   const volumes = event === 'reboot' ? [] : nodeIds.flatMap((nodeId) => forecastVolumes(scenario, nodeId))
   const tasks = forecastTasks(scenario).toSorted(byName)
   const pauses = forecastPauses(scenario, exposed, tasks).toSorted(byName)
-  return { volumes: volumes.toSorted(byName), tasks, pauses, isComplete: true }
+  return { volumes: volumes.toSorted(byName), tasks, pauses }
 }
 
 const toRebooting = (node: Node): Node => ({ ...node, plannedReboot: {} })

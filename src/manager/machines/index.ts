@@ -9,7 +9,6 @@ import { Maintenance, type Cluster } from '../../../proto/gen/objects.ts'
 import { isOpen } from '../../shared/api-types/maintenance.ts'
 import type { Clock } from '../../shared/base/clock.ts'
 import { conflict, failedPrecondition } from '../../shared/base/errors.ts'
-import { OLDEST_LEVEL } from '../../shared/base/feature-level.ts'
 import type { Random } from '../../shared/base/random.ts'
 import { describeMaintenance } from '../../shared/problems/index.ts'
 import type { RaftNode } from '../raft/contract.ts'
@@ -41,10 +40,7 @@ export function createMaintenanceHandlers({ store, random, raft, usage }: Mainte
   return {
     startMaintenance: (requested: Maintenance) => change((cluster) => start(cluster, requested, store.clock.wallMs())),
     changeMaintenance: ({ action }: MaintenanceChange) =>
-      change((cluster) => {
-        if (action === 'undo') requireUndoable(cluster)
-        return applyAction(cluster.maintenance, action, store.clock.wallMs())
-      }),
+      change((cluster) => applyAction(cluster.maintenance, action, store.clock.wallMs())),
 
     advanceMaintenance: ({ reports }: MachineReports): Promise<MachineOrders> =>
       store.update((view) => {
@@ -107,19 +103,6 @@ function start({ maintenance, spec }: Cluster, requested: Maintenance, nowMs: nu
     )
   const id = String(Math.max(Math.floor(nowMs), Number(maintenance?.id ?? 0) + 1))
   return { ...requested, id, state: requested.upgrade ? 'preparing' : 'running', changedAtMs: nowMs }
-}
-
-/**
- * Checks that the build from before an open upgrade can read the log entries of this build.
- *
- * @throws failed-precondition `upgrade-too-old`
- */
-function requireUndoable({ featureLevel, maintenance }: Cluster): void {
-  if (featureLevel >= OLDEST_LEVEL || !maintenance?.upgrade || !isOpen(maintenance.state)) return
-  throw failedPrecondition(
-    'upgrade-too-old',
-    'cannot undo the upgrade: the previous version is too old to read what this version has stored; run "essaim swarm upgrade --finish"',
-  )
 }
 
 /** @throws failed-precondition `no-maintenance` */

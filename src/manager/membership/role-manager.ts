@@ -11,6 +11,7 @@ import {
   FEATURE_LEVEL,
   GRANT_REVIEWS_LEVEL,
   IMAGE_REVIEWS_LEVEL,
+  OLDEST_LEVEL,
 } from '../../shared/base/feature-level.ts'
 import type { Logger } from '../../shared/base/logger.ts'
 import { NodeRole, Reachability, type Cluster, type Node } from '../../../proto/gen/objects.ts'
@@ -179,9 +180,11 @@ function concernsRoles({ kind, type, object, previous }: Change): boolean {
 function raiseLevel(view: WriteView, level: number): void {
   const cluster = view.cluster()
   if (cluster === undefined || cluster.featureLevel >= level || holdsLevel(cluster)) return
-  view.update('cluster', { ...cluster, featureLevel: level })
-  if (cluster.featureLevel < DELEGATION_LEVEL && level >= DELEGATION_LEVEL) moveGrantsToStacks(view)
-  if (cluster.featureLevel < GRANT_REVIEWS_LEVEL && level >= GRANT_REVIEWS_LEVEL) beginGrantReviews(view)
-  if (cluster.featureLevel < IMAGE_REVIEWS_LEVEL && level >= IMAGE_REVIEWS_LEVEL) beginImageReviews(view)
-  if (cluster.featureLevel < DATABASES_LEVEL && level >= DATABASES_LEVEL) keepExistingSharing(view)
+  // The packages of such an upgrade cannot read the log any more, so it must neither continue nor be undone.
+  const isObsolete = cluster.featureLevel < OLDEST_LEVEL && cluster.maintenance?.upgrade !== undefined
+  view.update('cluster', { ...cluster, featureLevel: level, ...(isObsolete && { maintenance: undefined }) })
+  if (cluster.featureLevel < DELEGATION_LEVEL) moveGrantsToStacks(view)
+  if (cluster.featureLevel < GRANT_REVIEWS_LEVEL) beginGrantReviews(view)
+  if (cluster.featureLevel < IMAGE_REVIEWS_LEVEL) beginImageReviews(view)
+  if (cluster.featureLevel < DATABASES_LEVEL) keepExistingSharing(view)
 }

@@ -1,6 +1,6 @@
 /** Plans the steps that bring roles and Raft membership to the desired state. Pure. */
 import { isOpen } from '../../shared/api-types/maintenance.ts'
-import { DELEGATION_LEVEL, FEATURE_LEVEL } from '../../shared/base/feature-level.ts'
+import { FEATURE_LEVEL, OLDEST_LEVEL } from '../../shared/base/feature-level.ts'
 import { NodeRole, NodeState, type Cluster, type Node } from '../../../proto/gen/objects.ts'
 import type { MemberStatus } from '../raft/contract.ts'
 import { memberOfNode, removalKeepsQuorum } from './safeguards.ts'
@@ -90,7 +90,7 @@ export function planHandover(
 
 /**
  * Raises the feature level when every manager supports a higher one. For a manager that is offline, its last report
- * counts.
+ * counts. A manager below `OLDEST_LEVEL` is not waited for, because it cannot read the log anyway.
  */
 export function planFeatureLevel(
   inForce: number,
@@ -98,13 +98,13 @@ export function planFeatureLevel(
   members: readonly MemberStatus[],
 ): readonly RoleStep[] {
   const levels = new Map([...nodes].map((node) => [node.id, node.description?.featureLevel ?? 0]))
-  const level = Math.min(FEATURE_LEVEL, ...members.map(({ nodeId }) => levels.get(nodeId) ?? 0))
+  const common = Math.min(FEATURE_LEVEL, ...members.map(({ nodeId }) => levels.get(nodeId) ?? 0))
+  const level = Math.max(OLDEST_LEVEL, common)
   return level > inForce ? [{ kind: 'raise-feature-level', level }] : []
 }
 
 /** Returns true while an upgrade can be undone. The managers must write nothing that the old build cannot read. */
 export function holdsLevel(cluster: Cluster | undefined): boolean {
-  // A restored backup may have an open upgrade from a build that can no longer run. Its store must be converted now.
-  if (cluster === undefined || cluster.featureLevel < DELEGATION_LEVEL) return false
+  if (cluster === undefined || cluster.featureLevel < OLDEST_LEVEL) return false
   return cluster.maintenance?.upgrade !== undefined && isOpen(cluster.maintenance.state)
 }

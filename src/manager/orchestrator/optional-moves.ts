@@ -8,7 +8,6 @@
  */
 import { TaskState } from '../../../proto/gen/objects.ts'
 import type { Node, Service, Task } from '../../../proto/gen/objects.ts'
-import { CANDIDATE_SOCKETS_LEVEL } from '../../shared/base/feature-level.ts'
 import { listConditions } from '../../shared/causes/conditions.ts'
 import { belongsOn, computeCrowdingLimit, ESTIMATE_MARGIN, refusalOn, Spread, takesTasks } from '../placement/index.ts'
 import type { Footprint, MemoryBalance, SpreadChange } from '../placement/index.ts'
@@ -124,8 +123,7 @@ function assessSafety(view: ReadView, service: Service, task: Task): 'safe' | 'u
   // Only the node knows the check of an image.
   const hasCheck = checkKind !== 'NONE' || (task.status?.process?.checkTimeMs ?? 0) > 0
   if (hasCheck || findSocketProof(service, task) !== undefined) return 'safe'
-  const canCount = (view.get('node', task.nodeId)?.description?.featureLevel ?? 0) >= CANDIDATE_SOCKETS_LEVEL
-  return canCount && task.status?.links?.sockets === undefined ? 'unknown' : 'unsafe'
+  return task.status?.links?.sockets === undefined ? 'unknown' : 'unsafe'
 }
 
 /** Returns the ports or the number of sockets that the successor of a task must open; undefined if none is known. */

@@ -85,7 +85,7 @@ const hasFinishedReplicas = (view: ReadView, service: Service): boolean =>
 export function withStart(view: ReadView, service: Service): Service {
   if (!hasFinishedReplicas(view, service)) return service
   const consented = needsConsentToRepeat(view, service) ? withFileRules(service) : service
-  return withRepeat(view, withFurtherRuns(consented))
+  return withRepeat(withFurtherRuns(consented))
 }
 
 /** Lets the replica of a task that has ended run again, in the same container if possible. */

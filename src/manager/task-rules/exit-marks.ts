@@ -3,8 +3,6 @@
  * No upgrade has converted that field, so it is still read. Pure. See docs/design/replicas.md.
  */
 import type { Service } from '../../../proto/gen/objects.ts'
-import { REPEATS_LEVEL } from '../../shared/base/feature-level.ts'
-import type { ReadView } from '../store/index.ts'
 
 /** Returns true for a service that Docker's client has created, or that version 0.5.0 has taken for a server. */
 export function wasAlwaysRestarted({ followsFile, setup }: Service): boolean {
@@ -20,10 +18,7 @@ export function withFileRules(service: Service): Service {
 export const staysFinished = (service: Service): boolean =>
   service.staysFinished === true || service.setup?.isDone === true
 
-/** Returns the service with `isRepeated`. */
-export function withRepeat(view: ReadView, service: Service): Service {
-  return (view.cluster()?.featureLevel ?? 0) >= REPEATS_LEVEL ? { ...service, isRepeated: true } : service
-}
+export const withRepeat = (service: Service): Service => ({ ...service, isRepeated: true })
 
 /** Returns the service without `staysFinished`. */
 export function withFurtherRuns(service: Service): Service {

@@ -45,7 +45,7 @@ export function maybeRevive(view: WriteView, task: Task): boolean {
     status: toRevivedStatus(task.status),
     desiredState: TaskState.READY,
     stop: StopOrder.create(),
-    supervision: findSupervision(view, isFinished(task) ? withRepeat(view, service) : service),
+    supervision: findSupervision(view, isFinished(task) ? withRepeat(service) : service),
     earlierDatabase: findEarlierDatabase(view, task),
     handover: undefined,
     isRevivable: undefined,

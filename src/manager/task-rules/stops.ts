@@ -80,7 +80,7 @@ export function recordLocalOrder(view: WriteView, taskId: string, order: LocalOr
   // The node of a task that has ended hears of no `stack stop`, so its start may be the older command.
   const mayRevive = !order.isStop && isDead(task) && findStopOrder(service, toSlotKey(task)) === undefined
   if (mayRevive && maybeRevive(view, acknowledged)) {
-    if (staysFinished(service) || isFinished(task)) view.update('service', withRepeat(view, withFurtherRuns(service)))
+    if (staysFinished(service) || isFinished(task)) view.update('service', withRepeat(withFurtherRuns(service)))
     return
   }
   if (!isValid(order, task, service)) {

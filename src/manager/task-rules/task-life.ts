@@ -7,7 +7,6 @@ import {
   type Node,
   type Task,
 } from '../../../proto/gen/objects.ts'
-import { TERMINATION_TIMES_LEVEL } from '../../shared/base/feature-level.ts'
 import type { WriteView } from '../store/contract.ts'
 import { findBlockingCondition } from '../../shared/causes/conditions.ts'
 import { findTaskCause } from '../../shared/causes/tasks.ts'
@@ -125,11 +124,10 @@ export function isDrained(node: Node | undefined): boolean {
 /** Returns the task with another desired state, and with the time of the first order to terminate. */
 export function withDesiredState(task: Task, desiredState: TaskState, view: WriteView): Task {
   const beginsToTerminate = task.desiredState <= TaskState.COMPLETE && desiredState > TaskState.COMPLETE
-  const isRecorded = beginsToTerminate && (view.cluster()?.featureLevel ?? 0) >= TERMINATION_TIMES_LEVEL
-  return { ...task, desiredState, ...(isRecorded && { terminatingSinceMs: view.nowMs }) }
+  return { ...task, desiredState, ...(beginsToTerminate && { terminatingSinceMs: view.nowMs }) }
 }
 
-/** Returns when a task was terminated. Below `TERMINATION_TIMES_LEVEL`, only the task's last change is known. */
+/** Returns when a task was terminated. If an earlier version did that, only its last change is known. */
 export function terminatingSinceMsOf(task: Task): number {
   return task.terminatingSinceMs ?? task.meta?.updatedAtMs ?? 0
 }

@@ -23,7 +23,7 @@ const FORMAT = 1
 const SCHEMA = `
   PRAGMA journal_mode = WAL;
   PRAGMA journal_size_limit = 1000000;
-  -- Nothing reads expired_until_ms, but the files of 0.6.0 require a value.
+  -- Nothing reads expired_until_ms, but the files of format 1 require a value.
   CREATE TABLE IF NOT EXISTS own (origin TEXT NOT NULL, expired_until_ms INTEGER NOT NULL);
   CREATE TABLE IF NOT EXISTS progress (origin TEXT PRIMARY KEY, sequence INTEGER NOT NULL);
   CREATE TABLE IF NOT EXISTS records (

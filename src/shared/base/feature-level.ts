@@ -11,8 +11,8 @@ import { failedPrecondition } from './errors.ts'
 export const FEATURE_LEVEL = 14
 
 /**
- * The level of the oldest build that can be in a cluster with this one. Its features need no check. A store from an old
- * disk or backup may have a lower level, but gets these features too, so all new log entries have at least this level.
+ * The level of the oldest build that can be in a cluster with this one. Its features need no check. The first leader
+ * raises the store of an old disk or backup to this level, and all new log entries have at least this level.
  * Raise it together with the version in deploy/package/debian/essaim/preinst, and with test/kit/previous-commit.ts.
  */
 export const OLDEST_LEVEL = 13
@@ -31,18 +31,6 @@ export const GRANT_REVIEWS_LEVEL = 11
 
 /** Below this level, a delegation granted the names of images. A restored backup may have such a level. */
 export const IMAGE_REVIEWS_LEVEL = 12
-
-/** Needed to record that a finished service is repeated, so that the exit of that run is final. */
-export const REPEATS_LEVEL = 13
-
-/** From this level on, a release may continue after a failure. An earlier leader would report it as complete. */
-export const ISOLATED_FAILURES_LEVEL = 13
-
-/** A node of this level counts the sockets of a candidate for an optional move. */
-export const CANDIDATE_SOCKETS_LEVEL = 13
-
-/** From this level on, a task records when it was terminated. Earlier managers would drop that. */
-export const TERMINATION_TIMES_LEVEL = 13
 
 /** From this level on, a backup records whether Redis has saved, and a volume which passwords its database has. */
 export const DATABASE_FACTS_LEVEL = 14

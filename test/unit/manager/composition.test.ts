@@ -7,13 +7,14 @@ import { MembershipService } from '../../../proto/gen/membership.ts'
 import {
   ConfigSpec,
   Node,
+  Maintenance,
   NodeAvailability,
   NodeDescription,
   NodeRole,
   NodeState,
   type Cluster,
 } from '../../../proto/gen/objects.ts'
-import { FEATURE_LEVEL } from '../../../src/shared/base/feature-level.ts'
+import { FEATURE_LEVEL, OLDEST_LEVEL } from '../../../src/shared/base/feature-level.ts'
 import { systemRandom } from '../../../src/shared/base/ids.ts'
 import { silentLogger } from '../../../src/shared/base/logger.ts'
 import { seededRandom } from '../../../src/shared/base/random.ts'
@@ -293,6 +294,20 @@ describe('managers, composed', () => {
     assert.deepEqual(new Set(others.map(({ status }) => status?.state)), new Set([NodeState.DISCONNECTED]))
     assert.equal(others.find(({ id }) => id === 'm1')?.role, NodeRole.WORKER)
     await group.settle(after.stop())
+  })
+
+  test('a store of an old release gets the current level, and forgets the upgrade that was open in it', async () => {
+    const group = new Group()
+    const first = member(1, 'm1')
+    const { cluster, node } = await seedOf(first, await createRoot({ random: systemRandom }, group.clock.wallMs()))
+    const maintenance = Maintenance.fromPartial({ upgrade: { trial: true }, state: 'trial' })
+    const seed = { cluster: { ...cluster, featureLevel: OLDEST_LEVEL - 1, maintenance }, node }
+    const one = group.make(first, { mode: 'bootstrap' }, { seed })
+    await group.settle(one.start())
+    const readCluster = () => one.store.view((view) => view.cluster())
+    await group.until('the level of this build is in force', () => readCluster()?.featureLevel === FEATURE_LEVEL)
+    assert.equal(readCluster()?.maintenance, undefined)
+    await group.settle(one.stop())
   })
 
   test('managers take snapshots as often as the cluster’s spec says', async () => {

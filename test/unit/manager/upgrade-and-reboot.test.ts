@@ -8,7 +8,7 @@ import * as fc from 'fast-check'
 import { MachineReport } from '../../../proto/gen/maintenance.ts'
 import { Cluster, Maintenance, Node, NodeAvailability, NodeState, TaskState } from '../../../proto/gen/objects.ts'
 import { isOpen, type Order } from '../../../src/shared/api-types/maintenance.ts'
-import { FEATURE_LEVEL, OLDEST_LEVEL } from '../../../src/shared/base/feature-level.ts'
+import { FEATURE_LEVEL } from '../../../src/shared/base/feature-level.ts'
 import { systemRandom } from '../../../src/shared/base/ids.ts'
 import { TRANSITIONS, type UpgradeState } from '../../../src/machines/states.ts'
 import { forecastNodes } from '../../../src/manager/forecast/index.ts'
@@ -243,16 +243,6 @@ test('after any faults, an upgrade ends with one version on all nodes, and holds
   })
   await fc.assert(property, RUNS)
   assert.deepEqual(ends, new Set(['done', 'stopped']))
-})
-
-test('a trial that began on an unsupported version can be finished, but not undone', async () => {
-  const sim = new Simulation(1, 0, -1)
-  await sim.start({ trial: true })
-  const cluster = { ...sim.cluster, featureLevel: OLDEST_LEVEL - 1 }
-  await sim.store.update((view) => view.update('cluster', cluster))
-  await assert.rejects(sim.handlers.changeMaintenance({ action: 'undo' }), { code: 'upgrade-too-old' })
-  const { state } = await sim.run([['finish', 0]], () => undefined)
-  assert.equal(state, 'done')
 })
 
 test('whenever the leader dies, an upgrade and its undoing restart one node at a time', async () => {

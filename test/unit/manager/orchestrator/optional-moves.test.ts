@@ -10,7 +10,6 @@ import {
   TaskState,
   UpdateOrder,
 } from '../../../../proto/gen/objects.ts'
-import { CANDIDATE_SOCKETS_LEVEL } from '../../../../src/shared/base/feature-level.ts'
 import { PackingCluster, replicas, type PartialSpec } from '../../../sim/packing-cluster.ts'
 import { HOUR_MS, MIB, MINUTE_MS, steady } from '../../../sim/packing-workloads.ts'
 
@@ -241,10 +240,6 @@ for (const [sockets, what, expected] of [
 ] as const)
   test(`a replica without a port or a check, whose node counts ${sockets} sockets, ${what}`, async () => {
     const cluster = await startInZones(START_FIRST)
-    await cluster.store.update((view) => {
-      for (const node of [...view.list('node')])
-        view.update('node', { ...node, description: { ...node.description!, featureLevel: CANDIDATE_SOCKETS_LEVEL } })
-    })
     await cutOffWest(cluster, 5 * MINUTE_MS)
     const listCandidates = () => cluster.tasks('web').filter(({ isMoveCandidate }) => isMoveCandidate)
     assert.deepEqual([listCandidates().length, cluster.moves], [1, []])

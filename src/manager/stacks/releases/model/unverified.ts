@@ -6,13 +6,9 @@ import { StepKind, StepState } from '../../../../../proto/gen/objects.ts'
 import type { Release, ReleaseService, Service, ServiceSpec } from '../../../../../proto/gen/objects.ts'
 import { nameOf } from '../../../../shared/service-spec/lookups.ts'
 import { failedPrecondition } from '../../../../shared/base/errors.ts'
-import { ISOLATED_FAILURES_LEVEL } from '../../../../shared/base/feature-level.ts'
 import type { ReadView, WriteView } from '../../../store/index.ts'
 import { isFullyStopped } from '../../../task-rules/stops.ts'
 import { contentOf, isPreparatory, isSameVersion, isVerified, isWrite, listReleases, specLeftBy } from './records.ts'
-
-export const isolatesFailures = (view: ReadView): boolean =>
-  (view.cluster()?.featureLevel ?? 0) >= ISOLATED_FAILURES_LEVEL
 
 type EarlierState = Pick<ReleaseService, 'wasStopped' | 'wasUnverified'>
 

@@ -8,7 +8,7 @@ import { hasDisplacedSeeds } from '../model/commands.ts'
 import { observe } from '../model/observe.ts'
 import { findService } from '../model/records.ts'
 import { runsOnce } from '../model/specs.ts'
-import { isolatesFailures, readEarlierState } from '../model/unverified.ts'
+import { readEarlierState } from '../model/unverified.ts'
 import type { Draft } from './draft.ts'
 import { findPreviousEntry } from './mentioned.ts'
 
@@ -44,7 +44,7 @@ export function planStart<Entry extends ReleaseService>(
     endsStop: endsStop || undefined,
     startsEnded: (current && mayStartEnded(draft, entry.name, current)) || undefined,
     ...readEarlierState(view, current),
-    wasCrashing: (keepsRunning && isolatesFailures(view) && isCrashing(draft, current)) || undefined,
+    wasCrashing: (keepsRunning && isCrashing(draft, current)) || undefined,
     isRecreated: isRecreated || undefined,
     followsRestart: followsRestart || undefined,
   }

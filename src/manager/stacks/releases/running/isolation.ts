@@ -10,7 +10,7 @@ import { isSameService } from '../../../task-rules/same-spec.ts'
 import { findChosenCondition, mayFinish } from '../../../task-rules/servers.ts'
 import { withoutClaimsOf } from '../model/claims.ts'
 import { contentOf, isChange, isSameVersion, isWrite, listReleases } from '../model/records.ts'
-import { isolatesFailures, lackedWorkingVersion } from '../model/unverified.ts'
+import { lackedWorkingVersion } from '../model/unverified.ts'
 import { stopJob } from '../model/writes.ts'
 import type { Run } from '../run.ts'
 import type { ReleaseVerdict } from '../step-result.ts'
@@ -37,7 +37,7 @@ export function maybeIsolate(run: Run, verdict: ReleaseVerdict): boolean {
 
 function mayContinue(run: Run, step: ReleaseStep, cause: ReleaseCause): boolean {
   // In a rollback with data or an upgrade, code and data must change together.
-  if (!isolatesFailures(run.view) || run.release.restored.length > 0 || step.upgradeId !== undefined) return false
+  if (run.release.restored.length > 0 || step.upgradeId !== undefined) return false
   if (cause.code === 'dependency-failed') {
     if (run.release.skipsRollback !== true && takesOver(run, step)) return false
     return run.changeOf(cause.dependency)?.state === StepState.SKIPPED || isBeyondRollback(run, cause.dependency)

@@ -174,7 +174,7 @@ function startEnded(run: Run, step: ReleaseStep, service: Service): void {
 /** The next run of a finished service is a repeat, whatever its version. A worker's new version has never finished. */
 function recordRepeat(run: Run, step: ReleaseStep, { id }: Service): void {
   const { hadFinished, spec, before } = run.entryOf(step.name)
-  if (hadFinished === true) amend(run.view, id, (written) => withRepeat(run.view, written))
+  if (hadFinished === true) amend(run.view, id, withRepeat)
   else if (!isSameVersion(spec, before)) amend(run.view, id, () => ({ isRepeated: undefined }))
 }
 

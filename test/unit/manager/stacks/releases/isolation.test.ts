@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ControlService } from '../../../../../proto/gen/control.ts'
-import { FailureAction, Maintenance } from '../../../../../proto/gen/objects.ts'
+import { FailureAction } from '../../../../../proto/gen/objects.ts'
 import { StackActionRequest } from '../../../../../proto/gen/stops.ts'
 import { listNeededImages } from '../../../../../src/manager/backup/images.ts'
 import { planStackExport } from '../../../../../src/manager/backup/export.ts'
@@ -319,14 +319,4 @@ test('a service that crashes only since the release has restarted it is a reason
   scene.cluster.clock.after(30_000, repair)
   await scene.end(begun)
   assert.equal(scene.imageOf('shop_search'), 'app:1')
-})
-
-test('while an upgrade can be undone, a release ends at its first failure, as version 0.6.0 expects', async () => {
-  const scene = await ReleaseScene.start()
-  const maintenance = Maintenance.fromPartial({ upgrade: {}, state: 'trial' })
-  await scene.write((view) => view.update('cluster', { ...view.cluster()!, featureLevel: 12, maintenance }))
-  delaySearch(scene)
-  assert.ok(
-    stepsOf(await scene.deploy(site({ ...SLOW_SEARCH, exporter: CRASHES }))).includes('update shop_web skipped'),
-  )
 })

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ControlService } from '../../../../../proto/gen/control.ts'
-import { FailureAction, Maintenance, RestartCondition } from '../../../../../proto/gen/objects.ts'
+import { FailureAction, RestartCondition } from '../../../../../proto/gen/objects.ts'
 import { ProblemsRequest, type ProblemList } from '../../../../../proto/gen/status.ts'
 import { StackActionRequest } from '../../../../../proto/gen/stops.ts'
 import { isPaused } from '../../../../../src/manager/task-rules/update-status.ts'
@@ -208,12 +208,4 @@ test('the new version of a worker heals again, although a command has repeated t
   await succeed(scene, stack({ image: 'app:2' }))
   await exit(1)
   assert.equal(scene.running('shop_seed').length, 1)
-})
-
-test('while an upgrade can be undone, no repeat is recorded', async () => {
-  const scene = await withFinishedSeed(0)
-  const maintenance = Maintenance.fromPartial({ upgrade: {}, state: 'trial' })
-  await scene.write((view) => view.update('cluster', { ...view.cluster()!, featureLevel: 12, maintenance }))
-  await act(scene, 'start')
-  assert.deepEqual([await countRuns(scene), scene.service('shop_seed')?.isRepeated], [2, undefined])
 })
