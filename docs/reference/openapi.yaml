@@ -6819,23 +6819,18 @@ components:
             - distribute
             - copy
             - job
+            - command
             - update
             - remove
             - watch
             - revert
-          description: This list cannot grow, because earlier clients fail on a kind that they do not know.
-        DataAction:
-          description: For a `copy` that makes restore points, or is a part of the return to them.
-          type: string
-          enum:
             - point
             - stage
             - stop
             - exchange
             - start
-        IsCommand:
-          description: For a `job` that only prepares the command of `Run`.
-          type: boolean
+          description: "`command` prepares the command of `Run`. `point` makes restore points. A return to them consists of
+            `stage`, `stop`, `exchange` and `start`."
         Name:
           type: string
           description: The service; empty for a step of the whole stack.

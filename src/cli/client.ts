@@ -12,6 +12,7 @@ import type { EngineEndpoint } from './endpoint.ts'
 import { findEngine, type Contact, type KnownManagers } from './failover.ts'
 import { dial, open } from './transport.ts'
 import type { ClientReplies } from './swarm-types.ts'
+import { VERSION } from './version.ts'
 
 /** The newest API version that this client supports. With an older engine, the client uses the engine's version. */
 export const NEWEST_API_VERSION = 55
@@ -203,7 +204,12 @@ class Calls {
     const request = await open(endpoint, {
       method,
       path: `/v1.${this.versionOf(contact)}${path}${formatQuery(options.query)}`,
-      headers: { Host: 'docker', 'User-Agent': 'essaim-client', ...options.headers, ...bodyHeaders(method, options) },
+      headers: {
+        Host: 'docker',
+        'User-Agent': `essaim-client/${VERSION}`,
+        ...options.headers,
+        ...bodyHeaders(method, options),
+      },
       ...(options.signal === undefined ? {} : { signal: options.signal }),
     })
     const wasConnected = watchConnection(request, endpoint)

@@ -1,7 +1,6 @@
 /**
  * Runs the `essaim` command through a proxy, which compares its requests and the real replies with the declarations of
- * the routes. With ESSAIM_TEST_CLIENT, the command of that directory runs instead, such as that of the previous
- * release.
+ * the routes.
  */
 // Needs: restic
 import assert from 'node:assert/strict'
@@ -13,8 +12,6 @@ import { backupsOf } from '../kit/backup-cluster.ts'
 import { eventually, PRODUCT, type TestHost } from '../kit/cluster.ts'
 import { GitScene } from '../kit/git.ts'
 import { RouteChecker } from '../kit/route-checker.ts'
-
-const CLIENT = process.env['ESSAIM_TEST_CLIENT'] ?? PRODUCT
 
 /** The routes that cannot succeed here, by what they need. */
 const LEFT_OUT: Readonly<Record<string, readonly OwnRoute[]>> = {
@@ -81,8 +78,8 @@ after(async () => {
   await scene[Symbol.asyncDispose]()
 })
 
-const run = (script: string, product = CLIENT): Promise<string> =>
-  scene.run(`export DOCKER_HOST=${client.endpoint.url} PATH=${product}/bin:$PATH\nset -x\n${script}`)
+const run = (script: string): Promise<string> =>
+  scene.run(`export DOCKER_HOST=${client.endpoint.url} PATH=${PRODUCT}/bin:$PATH\nset -x\n${script}`)
 
 function testRoutes(subject: string, work: () => Promise<unknown>): void {
   test(`the routes of ${subject} are as declared`, async () => {
@@ -134,8 +131,7 @@ testRoutes('releases', async () => {
     essaim stack contain shop
     essaim stack contain --show shop`,
   )
-  // The previous release does not have this option.
-  await run('essaim stack export --output exported shop', PRODUCT)
+  await run('essaim stack export --output exported shop')
   const body = { Service: 'web', Cmd: ['true'] }
   const { ID } = await client.call('POST /stacks/{name}/runs', { params: { name: 'shop' }, body })
   await client.call('POST /runs/{id}/start', { params: { id: ID } })
@@ -170,17 +166,13 @@ testRoutes('the HTTP ingress', async () => {
     return (await run('essaim http logs --tail 5 shop_web')).includes('shop.test')
   })
   await client.call('GET /http/trace', { query: { url: 'http://shop.test/' } })
-  // The previous release does not have this command.
-  await run('essaim http errors shop', PRODUCT)
+  await run('essaim http errors shop')
   await run('essaim http ls\nessaim http disable')
 })
 
-// The previous release does not have these commands.
-testRoutes('pulls', () => run('essaim compose -p shop pull', PRODUCT))
+testRoutes('pulls', () => run('essaim compose -p shop pull'))
 
-testRoutes('stops', () =>
-  run('essaim stack stop shop; essaim stack start shop; essaim stack restart --wait shop web', PRODUCT),
-)
+testRoutes('stops', () => run('essaim stack stop shop; essaim stack start shop; essaim stack restart --wait shop web'))
 
 testRoutes('backups and volumes', async () => {
   await run('essaim backup enable --to "$PWD/backups" --tests off')
@@ -200,11 +192,9 @@ testRoutes('backups and volumes', async () => {
   await run(`essaim volume history shop_data
     essaim volume restore --as copy2 shop_data
     essaim volume rm --purge copy2`)
-  // The previous release does not have these commands.
-  await run('essaim volume point rm $(essaim volume point create shop_data)', PRODUCT)
+  await run('essaim volume point rm $(essaim volume point create shop_data)')
   await run(
     'essaim volume rm --purge --force absent; essaim volume prune --purge --force; essaim node prune --force m1',
-    PRODUCT,
   )
   await client.call('DELETE /volume-history/{volume}', { params: { volume: 'removed-00000000' } })
   await client.call('GET /volume-history/losses')
@@ -246,9 +236,7 @@ testRoutes('machines', async () => {
   await (await client.download('GET /migration/programs')).toArray()
 })
 
-// An older command does not know the newest routes.
-if (CLIENT === PRODUCT)
-  test('every declared route was called with success, or is listed as left out', () => {
-    const unseen = Object.keys(OWN_ROUTES).filter((name) => !checker.seen.has(name))
-    assert.deepEqual(unseen.sort(), Object.values(LEFT_OUT).flat().sort())
-  })
+test('every declared route was called with success, or is listed as left out', () => {
+  const unseen = Object.keys(OWN_ROUTES).filter((name) => !checker.seen.has(name))
+  assert.deepEqual(unseen.sort(), Object.values(LEFT_OUT).flat().sort())
+})

@@ -138,9 +138,9 @@ test('the previous build then takes a deployment from the new client, and return
   assert.equal(await all.run('old-essaim exec shop_web.1 cat /page'), 'trial')
 })
 
-test('after the real upgrade, the client of the previous build still deploys', async () => {
+test('after the real upgrade, the stack takes the next deployment', async () => {
   await upgradeUnderLoad(`--package ${newPackage}`)
-  await deploy('old-essaim', 'upgraded')
+  await deploy('essaim', 'upgraded')
   assert.equal(await visit(), 'before trial undone upgraded')
 })
 

@@ -1,4 +1,4 @@
-/** A stack that the previous build has deployed keeps its variables, with the old and with the new client. */
+/** A stack that the previous build has deployed keeps its variables. */
 import assert from 'node:assert/strict'
 import { after, before, test } from 'node:test'
 import { eventually, PRODUCT, TestCluster } from '../kit/cluster.ts'
@@ -48,10 +48,10 @@ before(async () => {
 after(() => cluster[Symbol.asyncDispose]())
 
 test('its variables are applied without a deployment, and a rollback keeps them or undoes them', async () => {
-  await run(`${OLD} stack env set --for app.env tuned KEY=k2`)
-  await run(`${OLD} stack env set --apply tuned HOST=two PASSWORD=p2`)
+  await run(`${NEW} stack env set --for app.env tuned KEY=k2`)
+  await run(`${NEW} stack env set --apply tuned HOST=two PASSWORD=p2`)
   assert.equal(await read('tuned'), 'two [KEY=k2 URL=db://p2]')
-  await run(`${OLD} stack rollback tuned`)
+  await run(`${NEW} stack rollback tuned`)
   assert.equal(await read('tuned'), 'one [KEY=k2 URL=db://p2]')
   await run(`${NEW} stack rollback --old-variables tuned 1; ${deploy(NEW, 'tuned')}`)
   assert.equal(await read('tuned'), 'one [KEY=k1 URL=db://p1]')

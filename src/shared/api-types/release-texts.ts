@@ -1,11 +1,12 @@
 /** The words with which the `essaim` command and the dashboard describe a release. */
 import type { NewestRelease, Release, ReleaseChange, ReleaseStep } from './releases.ts'
 
-const STEPS: Readonly<Record<NonNullable<ReleaseStep['Kind' | 'DataAction']>, (name: string) => string>> = {
+const STEPS: Readonly<Record<ReleaseStep['Kind'], (name: string) => string>> = {
   build: (name) => `Build ${name}`,
   distribute: () => 'Bring the images to the nodes',
   copy: (name) => `Copy the data of ${name || 'the volumes'}`,
   job: (name) => `Run ${name}`,
+  command: () => 'Prepare the command',
   update: (name) => `Deploy ${name}`,
   remove: (name) => `Remove ${name || 'what is not in the file'}`,
   watch: () => 'Watch the new tasks',
@@ -18,15 +19,13 @@ const STEPS: Readonly<Record<NonNullable<ReleaseStep['Kind' | 'DataAction']>, (n
 }
 
 const isJob = (name: string, steps: readonly ReleaseStep[]): boolean =>
-  steps.some(({ Kind, Name }) => Kind === 'job' && Name === name)
+  steps.some(({ Kind, Name }) => (Kind === 'job' || Kind === 'command') && Name === name)
 
 /** A job only gets its earlier settings back. "Roll back" would promise that a migration is undone. */
-export function describeStep({ Kind, DataAction, IsCommand, Name }: ReleaseStep, all: readonly ReleaseStep[]): string {
-  if (IsCommand === true) return 'Prepare the command'
-  const action = DataAction ?? Kind
+export function describeStep({ Kind, Name }: ReleaseStep, all: readonly ReleaseStep[]): string {
   // In a rollback with data, the service starts only after the exchange.
-  const startsLater = action === 'update' && all.some((step) => step.DataAction === 'start' && step.Name === Name)
-  return startsLater || (Kind === 'revert' && isJob(Name, all)) ? `Reset the settings of ${Name}` : STEPS[action](Name)
+  const startsLater = Kind === 'update' && all.some((step) => step.Kind === 'start' && step.Name === Name)
+  return startsLater || (Kind === 'revert' && isJob(Name, all)) ? `Reset the settings of ${Name}` : STEPS[Kind](Name)
 }
 
 /** Returns false for a failed release that leaves all services as they are. */

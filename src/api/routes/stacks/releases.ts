@@ -4,6 +4,7 @@ import type { ReleaseReply, ReleaseRequest, ReleaseSelector } from '../../../../
 import { hasRole } from '../../../shared/access/index.ts'
 import { nameOf } from '../../../shared/service-spec/lookups.ts'
 import type { Mount } from '../../../shared/api-types/containers.ts'
+import { clientTooOld } from '../../../shared/api-types/outdated-client.ts'
 import type { Release, ReleaseContent, StackSpecs, SentRelease } from '../../../shared/api-types/releases.ts'
 import { failedPrecondition, invalidArgument } from '../../../shared/base/errors.ts'
 import { STACK_LABEL } from '../../../shared/base/stack-labels.ts'
@@ -44,15 +45,19 @@ export function releaseRoutes(deps: ReleaseRouteDeps): readonly ApiRoute[] {
       const plan = (request: ReleaseRequest): Promise<ReleaseReply> => control.planRelease(request, ctx.signal)
       return await readReply(sendWithPointFacts(deps.peers, await readRequest(ctx, deps), ctx.signal, plan))
     }),
-    ownRoute('POST /stacks/{name}/releases', async (ctx) =>
-      readReply(createRelease(deps, await readRequest(ctx, deps), ctx.signal)),
-    ),
+    ownRoute('POST /stacks/{name}/releases', async (ctx) => {
+      if (ctx.body.Run !== undefined) requireCommandSteps(ctx)
+      return await readReply(createRelease(deps, await readRequest(ctx, deps), ctx.signal))
+    }),
     ownRoute('GET /stacks/{name}/releases', (ctx) =>
       readReply(control.listReleases(toSelector(ctx, ctx.params), ctx.signal)),
     ),
-    ownRoute('GET /stacks/{name}/releases/{number}', (ctx) =>
-      readReply(control.getRelease({ ...toSelector(ctx, ctx.params), watches: ctx.query.watch }, ctx.signal)),
-    ),
+    ownRoute('GET /stacks/{name}/releases/{number}', async (ctx) => {
+      const selector = { ...toSelector(ctx, ctx.params), watches: ctx.query.watch }
+      const release = await readReply<Release>(control.getRelease(selector, ctx.signal))
+      if (release.Steps.some(({ Kind }) => Kind === 'command')) requireCommandSteps(ctx)
+      return release
+    }),
     ownRoute('GET /stacks/{name}/releases/{number}/content', (ctx) =>
       readReply(control.getReleaseContent(toSelector(ctx, ctx.params), ctx.signal)),
     ),
@@ -66,6 +71,14 @@ export function releaseRoutes(deps: ReleaseRouteDeps): readonly ApiRoute[] {
       readReply(control.retainStack(toSelector(ctx, ctx.params), ctx.signal)),
     ),
   ]
+}
+
+/**
+ * Refuses an `essaim` command that does not name its version. It would crash at a step of the kind `command`.
+ * @throws failed-precondition `client-too-old`
+ */
+function requireCommandSteps({ headers }: Caller): void {
+  if (headers['user-agent'] === 'essaim-client') throw clientTooOld('this client cannot show the release of a command')
 }
 
 export async function readSpecs(
@@ -243,8 +256,7 @@ async function requireLimitedVariables(
   const stored = { ...Variables.Sources.Stack, ...Variables.Settings?.Sources.Stack }
   if (Object.keys(stored).length === 0 && !Variables.Fixed.some(({ IsStored }) => IsStored)) return
   if ((await control.getStackAccount({ reference: stack }, signal)).delegated !== true) return
-  const problem = `${stack} is delegated, so its variables could make this client send your own files`
-  throw failedPrecondition('client-too-old', `${problem}; deploy again with the cluster's version of essaim`)
+  throw clientTooOld(`${stack} is delegated, so its variables could make this client send your own files`)
 }
 
 const NO_LOOKUPS = { failedLookups: [], foundVersions: [], missedImages: [] }

@@ -23,19 +23,19 @@ import { readRecord } from './model/variable-record.ts'
 const STATES = ['running', 'reverting', 'complete', 'failed', 'cancelled'] as const
 const ORIGINS = ['deploy', 'rollback', 'services', 'variables', 'build', 'run'] as const
 const STEP_KINDS = [
-  { Kind: 'build' },
-  { Kind: 'distribute' },
-  { Kind: 'copy' },
-  { Kind: 'job' },
-  { Kind: 'update' },
-  { Kind: 'remove' },
-  { Kind: 'watch' },
-  { Kind: 'revert' },
-  { Kind: 'copy', DataAction: 'point' },
-  { Kind: 'copy', DataAction: 'stage' },
-  { Kind: 'copy', DataAction: 'stop' },
-  { Kind: 'copy', DataAction: 'exchange' },
-  { Kind: 'copy', DataAction: 'start' },
+  'build',
+  'distribute',
+  'copy',
+  'job',
+  'update',
+  'remove',
+  'watch',
+  'revert',
+  'point',
+  'stage',
+  'stop',
+  'exchange',
+  'start',
 ] as const
 const STEP_STATES = ['pending', 'running', 'done', 'failed', 'skipped'] as const
 
@@ -89,9 +89,9 @@ export function toReleaseJson(view: ReadView, release: Release, showsValues: boo
     Steps: release.steps.map((step) => {
       const Progress = hide(describeProgress(view, release, step, showsValues))
       const Crash = findCrash(view, release, step)
+      const kind = STEP_KINDS[step.kind]
       return {
-        ...STEP_KINDS[step.kind],
-        ...(step.name === command?.name && { IsCommand: true }),
+        Kind: kind === 'job' && step.name === command?.name ? 'command' : kind,
         Name: step.name,
         State: STEP_STATES[step.state],
         ...(Progress && { Progress }),

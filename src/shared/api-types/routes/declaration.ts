@@ -7,7 +7,7 @@ import type { UserRole } from '../allowed-values.ts'
  * A request has a `body`, an `upload` or neither. A response has a `reply`, `lines`, a `download` or nothing.
  *
  * In a body, `z.object` ignores the fields that it does not name, and `z.strictObject` refuses them. A field that is
- * added later must be optional, because the clients and managers of the previous release do not send it.
+ * added later must be optional, because scripts and the managers of the previous release do not send it.
  */
 export interface RouteDeclaration {
   /** The lowest role that may call the route. */

@@ -458,12 +458,26 @@ export const ReleaseState = z.enum(['running', 'reverting', 'complete', 'failed'
 export type ReleaseState = Infer<typeof ReleaseState>
 
 export const ReleaseStep = z.object({
-  /** This list cannot grow, because earlier clients fail on a kind that they do not know. */
-  Kind: z.enum(['build', 'distribute', 'copy', 'job', 'update', 'remove', 'watch', 'revert']),
-  /** For a `copy` that makes restore points, or is a part of the return to them. */
-  DataAction: z.optional(z.enum(['point', 'stage', 'stop', 'exchange', 'start'])),
-  /** For a `job` that only prepares the command of `Run`. */
-  IsCommand: z.optional(FLAG),
+  /**
+   * `command` prepares the command of `Run`. `point` makes restore points. A return to them consists of `stage`,
+   * `stop`, `exchange` and `start`.
+   */
+  Kind: z.enum([
+    'build',
+    'distribute',
+    'copy',
+    'job',
+    'command',
+    'update',
+    'remove',
+    'watch',
+    'revert',
+    'point',
+    'stage',
+    'stop',
+    'exchange',
+    'start',
+  ]),
   /** The service; empty for a step of the whole stack. */
   Name: TEXT,
   State: z.enum(['pending', 'running', 'done', 'failed', 'skipped']),

@@ -12,7 +12,7 @@ import type {
 import { RebuildPolicy, type DesiredStack, type SeedChange } from '../../../../../proto/gen/releases.ts'
 import { nameOf, imagesIn } from '../../../../shared/service-spec/lookups.ts'
 import type { ReleaseFieldChange } from '../../../../shared/api-types/releases.ts'
-import { failedPrecondition } from '../../../../shared/base/errors.ts'
+import { clientTooOld } from '../../../../shared/api-types/outdated-client.ts'
 import { isPlaceholder, isShippedPlaceholder } from '../../../../shared/releases/built-images.ts'
 import { isPreview } from '../../../facts/previews.ts'
 import { containerOf } from '../../../facts/service-state.ts'
@@ -159,7 +159,7 @@ function requireNoDeletions({ seed, reports }: ChangedVolume): void {
   if (reports.every(({ isExact, deletedCount }) => isExact && deletedCount === 0)) return
   const files = formatPaths(reports, 'deleted') || 'files'
   const problem = `this client does not say what git ignores, so it could delete ${files} from ${seed.directory} by mistake`
-  throw failedPrecondition('client-too-old', `${problem}; deploy again with the cluster's version of essaim`)
+  throw clientTooOld(problem)
 }
 
 function askAboutFiles(draft: Draft, { volume, seed: { directory }, reports }: ChangedVolume): void {

@@ -712,7 +712,7 @@ test('whatever interrupts a rollback with data, code and all volumes end at the 
     await scene.deploy(version(2, { added: { image: 'app:2' } }))
     const release = await scene.begin(WITH_DATA)
     const hasBegun = async () =>
-      (await scene.get(release)).Steps.some(({ DataAction, State }) => DataAction === step && State !== 'pending')
+      (await scene.get(release)).Steps.some(({ Kind, State }) => Kind === step && State !== 'pending')
     while (!(await hasBegun())) await scene.run(100)
     await scene.run(delayMs)
     const earlierStarts = scene.starts.length

@@ -23,7 +23,7 @@ export async function withShop(changes: Readonly<Record<string, ServiceSketch>> 
 
 export const OLD = ['shop_db postgres:16', 'shop_web app:1', 'shop_web app:1', 'shop_worker app:1']
 export const stepsOf = ({ Steps }: Release): readonly string[] =>
-  Steps.map(({ Kind, DataAction, Name, State }) => `${DataAction ?? Kind} ${Name} ${State}`)
+  Steps.map(({ Kind, Name, State }) => `${Kind} ${Name} ${State}`)
 export const startsOf = (scene: ReleaseScene, image: string) => scene.starts.filter((start) => start.image === image)
 
 /** Makes each run of a service exit with 1, until the returned function is called. */
