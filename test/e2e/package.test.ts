@@ -54,14 +54,19 @@ test('an upgrade leaves containers running', async () => {
   assert.equal((await run('essaim inspect --format "{{.State.Pid}} {{.State.Running}}" lives')).trim(), `${pid} true`)
 })
 
-test('the package refuses to replace a version before 0.7.0, and leaves it installed', async () => {
+test('the package replaces a version before 0.7.0, except in a rolling upgrade', async () => {
   const readStatus = async () => (await run("dpkg-query --show --showformat '${Version} ${Status}' essaim")).trim()
   const setVersion = (version: string) =>
     run(`sed -i '/^Package: essaim$/,/^$/s/^Version: .*/Version: ${version}/' /var/lib/dpkg/status`)
   await setVersion('0.6.0')
-  assert.match(await run('! dpkg --install /tmp/essaim.deb 2>&1'), /cannot upgrade Essaim 0\.6\.0 .* to 0\.7\.0/)
+  await run('mkdir -p /var/lib/essaim-packages/1; touch /var/lib/essaim-packages/1/installing')
+  assert.match(await run('! dpkg --install /tmp/essaim.deb 2>&1'), /Essaim 0\.6\.0 cannot be upgraded while it runs/)
   assert.equal(await readStatus(), '0.6.0 install ok installed')
   await setVersion('0.7.0')
+  await run('dpkg --install /tmp/essaim.deb')
+
+  await setVersion('0.6.0')
+  await run('rm -r /var/lib/essaim-packages')
   await run('dpkg --install /tmp/essaim.deb')
 })
 
