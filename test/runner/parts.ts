@@ -95,7 +95,7 @@ function expand(name: string): readonly Item[] {
   }
   const path = relative(ROOT, resolve(ROOT, name))
   const files = path.endsWith('.test.ts') ? [path] : findFiles(path)
-  const foreign = files.map((file) => /^test\/(laptop|systems|vagrant|vm)\//.exec(file)?.[1]).find(Boolean)
+  const foreign = files.map((file) => /^test\/(laptop|npm|systems|vagrant|vm)\//.exec(file)?.[1]).find(Boolean)
   if (foreign !== undefined) throw new Error(`test/${foreign} needs another machine: npm run test:${foreign}`)
   return files
 }

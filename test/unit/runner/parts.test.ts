@@ -14,7 +14,7 @@ function listWithout(lacking: string): readonly string[] {
 }
 
 test('each test file runs either in the gate or with the rest, unless it needs another machine', () => {
-  const all = globSync('test/!(laptop|systems|vagrant|vm)/**/*.test.ts', { cwd: ROOT })
+  const all = globSync('test/!(laptop|npm|systems|vagrant|vm)/**/*.test.ts', { cwd: ROOT })
   const run = ['gate', 'rest'].flatMap((part) => list(part))
   assert.deepEqual(run.filter((name) => name.endsWith('.test.ts')).sort(), all.sort())
 })
