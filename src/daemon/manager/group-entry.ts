@@ -21,6 +21,7 @@ import { MembershipService, type JoinReply } from '../../../proto/gen/membership
 import type { Cluster, Node } from '../../../proto/gen/objects.ts'
 import { fetchCertificateStatus } from '../../manager/ca/index.ts'
 import type { Member, RaftKeys, RaftStart } from '../../manager/raft/contract.ts'
+import { missingKeys } from '../../manager/raft/log/errors.ts'
 import { callUnary, openManagerChannel } from '../../manager/rpc/index.ts'
 import { bootstrapCluster, FIRST_RAFT_ID } from './bootstrap.ts'
 import {
@@ -116,8 +117,7 @@ export class GroupEntry {
   #restart({ raftId, recoveredAtMs }: MemberRecord): GroupAdmission {
     const { clock, secrets } = this.#components
     const { keys } = secrets
-    if (!keys)
-      throw dataLoss('raft-keys-missing', 'the keys of the raft log are missing: leave the swarm and join again')
+    if (!keys) throw missingKeys()
     if (!this.#options.forceNewCluster)
       return { self: this.#self(raftId), keys, start: { mode: 'restart' }, recoveredAtMs }
     return {

@@ -5,6 +5,8 @@ import path from 'node:path'
 import { afterEach, beforeEach, describe, test } from 'node:test'
 import { systemRandom } from '../../../src/shared/base/ids.ts'
 import { newRaftKey, readRaftKeys, writeRaftKeys } from '../../../src/daemon/manager/raft-key-file.ts'
+import { writeMemberRecord, type ManagerConfiguration } from '../../../src/daemon/manager/configuration.ts'
+import { GroupEntry, type EntryComponents } from '../../../src/daemon/manager/group-entry.ts'
 import { newUnlockKey } from '../../../src/manager/ca/index.ts'
 
 describe('the keys of the log on disk', () => {
@@ -20,6 +22,14 @@ describe('the keys of the log on disk', () => {
   afterEach(() => rmSync(dir, { recursive: true }))
 
   test('a new manager has no keys for its Raft log', async () => assert.equal(await readRaftKeys(dir), undefined))
+
+  test('a member without keys is told to take the state from its peers, and not to leave the swarm', async () => {
+    await writeMemberRecord(dir, { raftId: 2, recoveredAtMs: 0 })
+    const configuration = { stateDir: dir, start: { kind: 'join' } } as ManagerConfiguration
+    const options = { configuration, certificatesDir: dir, forceNewCluster: false }
+    const entry = new GroupEntry({ secrets: {} } as EntryComponents, options, new AbortController().signal)
+    await assert.rejects(entry.prepare(), { code: 'raft-keys-missing', hint: /"essaim node demote"/ })
+  })
 
   test('the keys of the Raft log are read back unchanged, and only root can read them', async () => {
     await writeRaftKeys(dir, { ...keys, previous: newRaftKey() }, '')

@@ -12,6 +12,10 @@ export function corruptLog(file: string, offset: number, what: string): EssaimEr
   })
 }
 
+export function missingKeys(): EssaimError {
+  return dataLoss('raft-keys-missing', 'the keys of the raft log are missing', { hint: REBUILD })
+}
+
 export function wrongKey(file: string): EssaimError {
   return failedPrecondition('raft-key-wrong', `raft file ${file} is encrypted with a different key`, {
     facts: { file },
