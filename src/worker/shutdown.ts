@@ -1,6 +1,6 @@
 /**
  * Keeps traffic away from this node's tasks before its machine stops them, and after it has started again. Both facts
- * are part of the node's description, which every new session repeats. See docs/design/shutdown.md.
+ * are part of the node's description, which every new session repeats. See docs/design/slots.md.
  */
 import { TaskState, type Node, type NodeDescription } from '../../proto/gen/objects.ts'
 import { bestEffort } from '../shared/base/best-effort.ts'

@@ -1,4 +1,4 @@
-/** Carries out the plans of src/shared/disk, and logs what it deletes and why. See docs/design/disk.md. */
+/** Carries out the plans of src/shared/disk, and logs what it deletes and why. See docs/design/memory.md. */
 import { computeRoom, type Space } from '../../shared/base/disk-limits.ts'
 import { messageOf, systemErrorCode } from '../../shared/base/errors.ts'
 import { KeyedQueue } from '../../shared/base/lifecycle.ts'

@@ -1,6 +1,6 @@
 /**
  * Responds to nodes that announce a shutdown, and notices when the whole cluster shuts down. The slots and the
- * failovers of volumes read what this loop stores. See docs/design/shutdown.md.
+ * failovers of volumes read what this loop stores. See docs/design/slots.md.
  */
 import type { Node } from '../../../proto/gen/objects.ts'
 import { RoundLoop, type Cleanup } from '../loop/round-loop.ts'

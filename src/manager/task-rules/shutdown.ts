@@ -1,4 +1,4 @@
-/** What a node's announced shutdown means for its tasks. See docs/design/shutdown.md. Pure. */
+/** What a node's announced shutdown means for its tasks. See docs/design/slots.md. Pure. */
 import type { Node, Task } from '../../../proto/gen/objects.ts'
 import { mayHaveRun } from '../../shared/service-spec/process.ts'
 import type { ReadView } from '../store/index.ts'

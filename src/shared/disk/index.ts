@@ -1,5 +1,5 @@
 /**
  * Decides what expires (`retention.ts`), and what a node deletes when it needs disk space (`plan.ts`). Pure.
- * `src/daemon/disk` carries the plans out. See docs/design/disk.md.
+ * `src/daemon/disk` carries the plans out. See docs/design/memory.md.
  */
 export {}

@@ -1,6 +1,6 @@
 /**
  * Decides what a node deletes when it needs disk space. Pure. src/daemon/disk/collection.ts carries the plans out, and
- * docs/design/disk.md gives the reasons.
+ * docs/design/memory.md gives the reasons.
  */
 import { computeThreshold, DISK_LIMITS, findLack } from '../base/disk-limits.ts'
 import type { Amount, Space, SpaceLimit } from '../base/disk-limits.ts'
