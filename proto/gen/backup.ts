@@ -189,6 +189,8 @@ export interface StartRestoreRequest {
   /** Refuses to leave the volumes of a task at different times, except for the volumes in `keep`. */
   readonly checksCompanions: boolean;
   readonly keep: readonly string[];
+  /** The name that the history shows. It grants nothing. */
+  readonly user?: string | undefined;
 }
 
 export interface StartRestoreRequest_SnapshotIdsEntry {
@@ -1242,6 +1244,7 @@ function createBaseStartRestoreRequest(): StartRestoreRequest {
     snapshotIds: {},
     checksCompanions: false,
     keep: [],
+    user: undefined,
   };
 }
 
@@ -1279,6 +1282,9 @@ export const StartRestoreRequest = {
     }
     for (const v of message.keep) {
       writer.uint32(1210).string(v!);
+    }
+    if (message.user !== undefined) {
+      writer.uint32(1218).string(message.user);
     }
     return writer;
   },
@@ -1370,6 +1376,13 @@ export const StartRestoreRequest = {
 
           message.keep.push(reader.string());
           continue;
+        case 152:
+          if (tag !== 1218) {
+            break;
+          }
+
+          message.user = reader.string();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -1403,6 +1416,7 @@ export const StartRestoreRequest = {
     );
     message.checksCompanions = object.checksCompanions ?? false;
     message.keep = object.keep?.map((e) => e) || [];
+    message.user = object.user ?? undefined;
     return message;
   },
 };

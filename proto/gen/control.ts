@@ -204,7 +204,11 @@ export interface NodeList {
 export interface UpdateNodeRequest {
   readonly reference: string;
   readonly version: number;
-  readonly spec: NodeSpec | undefined;
+  readonly spec:
+    | NodeSpec
+    | undefined;
+  /** The name that the history shows. It grants nothing. */
+  readonly user?: string | undefined;
 }
 
 export interface CreateServiceRequest {
@@ -1694,7 +1698,7 @@ export const NodeList = {
 };
 
 function createBaseUpdateNodeRequest(): UpdateNodeRequest {
-  return { reference: "", version: 0, spec: undefined };
+  return { reference: "", version: 0, spec: undefined, user: undefined };
 }
 
 export const UpdateNodeRequest = {
@@ -1707,6 +1711,9 @@ export const UpdateNodeRequest = {
     }
     if (message.spec !== undefined) {
       NodeSpec.encode(message.spec, writer.uint32(26).fork()).ldelim();
+    }
+    if (message.user !== undefined) {
+      writer.uint32(34).string(message.user);
     }
     return writer;
   },
@@ -1739,6 +1746,13 @@ export const UpdateNodeRequest = {
 
           message.spec = NodeSpec.decode(reader, reader.uint32());
           continue;
+        case 4:
+          if (tag !== 34) {
+            break;
+          }
+
+          message.user = reader.string();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -1756,6 +1770,7 @@ export const UpdateNodeRequest = {
     message.reference = object.reference ?? "";
     message.version = object.version ?? 0;
     message.spec = (object.spec !== undefined && object.spec !== null) ? NodeSpec.fromPartial(object.spec) : undefined;
+    message.user = object.user ?? undefined;
     return message;
   },
 };

@@ -2421,7 +2421,11 @@ export interface Node {
     | string
     | undefined;
   /** The leader's response to `NodeDescription.shutdown`: the node's tasks have left the load balancers. */
-  readonly withdrawal?: Node_Withdrawal | undefined;
+  readonly withdrawal?:
+    | Node_Withdrawal
+    | undefined;
+  /** As `Service.changed_by`. Absent before feature level 14. */
+  readonly changedBy?: string | undefined;
 }
 
 export interface Node_Withdrawal {
@@ -2626,7 +2630,11 @@ export interface VolumeOperation {
   readonly fenced: boolean;
   readonly startedAtMs: number;
   /** This release decides when the tasks stop, and commits. The operation ends if the release fails. */
-  readonly releaseId?: string | undefined;
+  readonly releaseId?:
+    | string
+    | undefined;
+  /** Who asked for it, for the history. As `Service.changed_by`. Absent before feature level 14. */
+  readonly user?: string | undefined;
   readonly kind?:
     | { readonly $case: "move"; readonly value: VolumeOperation_Move }
     | { readonly $case: "restore"; readonly value: BackupChoice }
@@ -17695,6 +17703,7 @@ function createBaseNode(): Node {
     left: undefined,
     staleManagerAddress: undefined,
     withdrawal: undefined,
+    changedBy: undefined,
   };
 }
 
@@ -17744,6 +17753,9 @@ export const Node = {
     }
     if (message.withdrawal !== undefined) {
       Node_Withdrawal.encode(message.withdrawal, writer.uint32(4482).fork()).ldelim();
+    }
+    if (message.changedBy !== undefined) {
+      writer.uint32(4490).string(message.changedBy);
     }
     return writer;
   },
@@ -17860,6 +17872,13 @@ export const Node = {
 
           message.withdrawal = Node_Withdrawal.decode(reader, reader.uint32());
           continue;
+        case 561:
+          if (tag !== 4490) {
+            break;
+          }
+
+          message.changedBy = reader.string();
+          continue;
       }
       if ((tag & 7) === 4 || tag === 0) {
         break;
@@ -17903,6 +17922,7 @@ export const Node = {
     message.withdrawal = (object.withdrawal !== undefined && object.withdrawal !== null)
       ? Node_Withdrawal.fromPartial(object.withdrawal)
       : undefined;
+    message.changedBy = object.changedBy ?? undefined;
     return message;
   },
 };
@@ -19238,6 +19258,7 @@ function createBaseVolumeOperation(): VolumeOperation {
     fenced: false,
     startedAtMs: 0,
     releaseId: undefined,
+    user: undefined,
     kind: undefined,
   };
 }
@@ -19276,6 +19297,9 @@ export const VolumeOperation = {
     }
     if (message.releaseId !== undefined) {
       writer.uint32(562).string(message.releaseId);
+    }
+    if (message.user !== undefined) {
+      writer.uint32(570).string(message.user);
     }
     switch (message.kind?.$case) {
       case "move":
@@ -19387,6 +19411,13 @@ export const VolumeOperation = {
 
           message.releaseId = reader.string();
           continue;
+        case 71:
+          if (tag !== 570) {
+            break;
+          }
+
+          message.user = reader.string();
+          continue;
         case 10:
           if (tag !== 82) {
             break;
@@ -19463,6 +19494,7 @@ export const VolumeOperation = {
     message.fenced = object.fenced ?? false;
     message.startedAtMs = object.startedAtMs ?? 0;
     message.releaseId = object.releaseId ?? undefined;
+    message.user = object.user ?? undefined;
     if (object.kind?.$case === "move" && object.kind?.value !== undefined && object.kind?.value !== null) {
       message.kind = { $case: "move", value: VolumeOperation_Move.fromPartial(object.kind.value) };
     }

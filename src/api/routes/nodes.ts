@@ -3,6 +3,7 @@ import type { Empty, ListRequest, NodeList, RemoveRequest, UpdateNodeRequest } f
 import type { Forecast, ForecastRequest, TaskFate } from '../../../proto/gen/forecast.ts'
 import type { Node } from '../../../proto/gen/objects.ts'
 import type { NodeForecast, TaskForecast } from '../../shared/api-types/forecast.ts'
+import { nameOf } from '../../shared/service-spec/lookups.ts'
 import { apiNode, toNodeSpec } from '../convert/nodes.ts'
 import { readBody } from '../fields/index.ts'
 import { checkFilterKeys, type ApiRoute, type RouteContext } from '../route.ts'
@@ -49,7 +50,11 @@ async function list(ctx: RouteContext, { control }: NodeRouteDeps): Promise<void
 
 async function update(ctx: RouteContext, { control }: NodeRouteDeps): Promise<void> {
   const spec = toNodeSpec(await readBody(ctx, 'POST /nodes/{id}/update'))
-  await control.updateNode({ reference: ctx.params['id'] ?? '', version: parseVersion(ctx, 'node'), spec }, ctx.signal)
+  const user = ctx.user && nameOf(ctx.user)
+  await control.updateNode(
+    { reference: ctx.params['id'] ?? '', version: parseVersion(ctx, 'node'), spec, user },
+    ctx.signal,
+  )
   ctx.empty(200)
 }
 

@@ -26,6 +26,8 @@ export interface HistoryComponents {
 export interface HistoryCall {
   /** The user whose permissions limit the request. Undefined for an admin. */
   readonly deployer: StoredUser | undefined
+  /** The name that the history shows. */
+  readonly user?: string | undefined
   readonly signal: AbortSignal
 }
 
@@ -73,13 +75,14 @@ export async function restoreFromHistory(
   })
 }
 
-function toRestoreRequest(items: readonly HistoryItem[], { deployer }: HistoryCall): StartRestoreRequest {
+function toRestoreRequest(items: readonly HistoryItem[], { deployer, user }: HistoryCall): StartRestoreRequest {
   const backups = items.flatMap(({ backup }) => backup ?? [])
   return StartRestoreRequest.fromPartial({
     points: items.flatMap(({ point }) => point ?? []),
     repositories: backups.map(({ repository }) => repository),
     snapshotIds: Object.fromEntries(backups.map(({ repository, snapshotId }) => [repository, snapshotId])),
     deployerId: deployer?.id,
+    user,
     atMs: Math.max(0, ...items.map(({ entry }) => Date.parse(entry.Time))),
   })
 }

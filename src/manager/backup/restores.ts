@@ -96,7 +96,7 @@ export function startRestore(
     if (!request.dryRun) {
       if (replaced) endHopeless(view, volumeId, nowMs)
       else view.create('volume', toNewVolume(volumeId, choice, request))
-      const operation = { id: operationId, nodeId: node.id, kind, fenced, startedAtMs: nowMs }
+      const operation = { id: operationId, nodeId: node.id, kind, fenced, startedAtMs: nowMs, user: request.user }
       startOperation(view, [view.get('volume', volumeId) as Volume], { ...operation, keepAs: () => name + suffix })
     }
     return {

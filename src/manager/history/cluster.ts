@@ -9,12 +9,13 @@ import type { Change, ReadView } from '../store/index.ts'
 /** For one change of a node. A hostile worker can report 100,000, and the leader describes them while it commits. */
 const MAX_NETWORK_PROBLEMS = 10
 
-type Sentence = readonly [level: HistoryLevel, text: string]
+type Sentence = readonly [level: HistoryLevel, text: string, user?: string | undefined]
 
 const toEvents = (
   sentences: Iterable<Sentence>,
   about: Omit<HistoryEvent, 'Level' | 'Text'>,
-): readonly HistoryEvent[] => [...sentences].map(([Level, Text]) => ({ ...about, Level, Text }))
+): readonly HistoryEvent[] =>
+  [...sentences].map(([Level, Text, User]) => ({ ...about, Level, Text, ...(User && { User }) }))
 
 export function describeNode({ type, object, previous }: Change<'node'>, view: ReadView): readonly HistoryEvent[] {
   const name = object.description?.hostname
@@ -29,7 +30,7 @@ export function describeNode({ type, object, previous }: Change<'node'>, view: R
     ...describeNodeHealth(previous, object, view),
   ]
   return toEvents(
-    sentences.map(([level, text]) => [level, `The node ${name} ${text}`]),
+    sentences.map(([level, text, user]) => [level, `The node ${name} ${text}`, user]),
     about,
   )
 }
@@ -43,7 +44,11 @@ const AVAILABILITIES = {
 const isRebooting = (view: ReadView, id: string): boolean =>
   view.cluster()?.maintenance?.members.some(({ nodeId, state }) => nodeId === id && state === 'rebooting') === true
 
-function* describeNodeState(before: Node, { id, status, spec, role }: Node, view: ReadView): Generator<Sentence> {
+function* describeNodeState(
+  before: Node,
+  { id, status, spec, role, changedBy }: Node,
+  view: ReadView,
+): Generator<Sentence> {
   const [wasDown, isDown] = [before.status, status].map((each) => each?.state === NodeState.DOWN)
   if (isDown && !wasDown && before.plannedReboot && isRebooting(view, id))
     yield ['info', 'is away for a planned reboot']
@@ -55,7 +60,8 @@ function* describeNodeState(before: Node, { id, status, spec, role }: Node, view
   }
   if (wasDown && status?.state === NodeState.READY) yield ['info', 'came back']
   if (status?.restartGraceMs && !before.status?.restartGraceMs) yield ['info', 'announced a restart']
-  if (spec && spec.availability !== before.spec?.availability) yield ['info', AVAILABILITIES[spec.availability]]
+  if (spec && spec.availability !== before.spec?.availability)
+    yield ['info', AVAILABILITIES[spec.availability], changedBy]
   if (role !== before.role) yield ['info', `became a ${role === NodeRole.MANAGER ? 'manager' : 'worker'}`]
 }
 
@@ -103,7 +109,7 @@ export function describeVolume({ type, object: volume, previous }: Change<'volum
       convert: ['info', `The volume ${name} got the driver ${volume.driver?.name || 'local'}`],
       takeover: ['warning', `The volume ${name} ${replication?.takeover?.message ?? `failed over to ${hostname}`}`],
     } as const
-    if (operation !== undefined) sentences.push(results[operation])
+    if (operation !== undefined) sentences.push([...results[operation], previous.operation?.user])
     else if (previous.setBack && epoch !== previous.epoch)
       sentences.push(['warning', `The volume ${name} continues with the older data on ${hostname}`])
     if (volume.setBack && !previous.setBack)

@@ -22,6 +22,7 @@ import { blacklistWith, lastExpiryMs } from '../ca/issuance.ts'
 import type { MemberStatus, RaftNode } from '../raft/contract.ts'
 import type { Handlers } from '../rpc/contract.ts'
 import { withoutDemotion } from './roles.ts'
+import { toActingUser } from '../facts/acting-user.ts'
 import { updateEach } from '../store/update-each.ts'
 import type { Store, WriteView } from '../store/contract.ts'
 import { requireSpecSeen } from '../store/spec-lock.ts'
@@ -55,10 +56,10 @@ export function createNodeHandlers(components: NodeHandlerComponents): NodeHandl
         store.view((view) => resolveNode(view, reference)),
         raft.status().members,
       ),
-    updateNode: async ({ reference, version, spec }, { signal }) => {
+    updateNode: async ({ reference, version, spec, user }, { signal }) => {
       if (!spec) throw invalidArgument('node-spec-missing', 'a node spec is required')
       const id = await store.update(
-        (view) => updateNode(view, { reference, version, spec }, raft.status().members),
+        (view) => updateNode(view, { reference, version, spec, user }, raft.status().members),
         signal,
       )
       const updated = store.view((view) => view.get('node', id))
@@ -115,6 +116,7 @@ interface NodeUpdate {
   readonly reference: string
   readonly version: number
   readonly spec: NodeSpec
+  readonly user: string | undefined
 }
 
 /** Writes the spec. The role manager then applies it. */
@@ -128,7 +130,7 @@ function updateNode(view: WriteView, update: NodeUpdate, members: readonly Membe
     (spec) => spec?.annotations && Annotations.encode(spec.annotations).finish().length,
   )
   requireWithinLimit({ field: 'Labels', what: 'bytes in the labels of a node', limit: LIMITS.specBytes }, bytes, stored)
-  view.update('node', { ...node, spec: update.spec })
+  view.update('node', { ...node, spec: update.spec, changedBy: toActingUser(view, update.user) })
   return node.id
 }
 

@@ -7,6 +7,7 @@
 import { OperationPhase, Volume, VolumeOperation, type Node, NodeState } from '../../../proto/gen/objects.ts'
 import { conflict, failedPrecondition } from '../../shared/base/errors.ts'
 import { followRestore } from '../../shared/replication/index.ts'
+import { toActingUser } from '../facts/acting-user.ts'
 import { volumeKeys, type ReadView, type WriteView } from '../store/index.ts'
 import { withOwner } from './mounts.ts'
 import { toRestoredOrigin } from './origin.ts'
@@ -20,7 +21,7 @@ const FAILURES_KEPT = 16
  */
 const FORMER_KEPT = 32
 
-export interface NewOperation extends Partial<Pick<VolumeOperation, 'driver' | 'fenced' | 'startedAtMs'>> {
+export interface NewOperation extends Partial<Pick<VolumeOperation, 'driver' | 'fenced' | 'startedAtMs' | 'user'>> {
   /** A new id from `newClusterObjectId`. */
   readonly id: string
   /** The node that does the work, and owns the volumes afterwards. */
@@ -41,12 +42,13 @@ export function newVolume(fields: Pick<Volume, 'id' | 'name' | 'driver' | 'label
  * @throws conflict `volume-busy` if a volume already has an operation or is being removed
  */
 export function startOperation(view: WriteView, volumes: readonly Volume[], operation: NewOperation): void {
+  const user = toActingUser(view, operation.user)
   for (const volume of volumes) {
     if (volume.operation !== undefined || volume.removing)
       throw conflict('volume-busy', `volume ${volume.name} is being moved, replaced or removed`)
     const { id, nodeId, kind, fenced = false, startedAtMs = 0, driver = volume.driver } = operation
     const keepAs = operation.keepAs?.(volume) ?? ''
-    const started = { ...VolumeOperation.create(), id, nodeId, kind, fenced, startedAtMs, driver, keepAs }
+    const started = { ...VolumeOperation.create(), id, nodeId, kind, fenced, startedAtMs, driver, keepAs, user }
     view.update('volume', { ...volume, operation: started, unmovable: '' })
   }
 }

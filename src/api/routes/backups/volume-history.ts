@@ -10,6 +10,7 @@ import type {
   VolumeHistoryEntry,
   VolumeLoss,
 } from '../../../shared/api-types/volume-history.ts'
+import { nameOf } from '../../../shared/service-spec/lookups.ts'
 import { ownRoute, type Caller } from '../../own-route.ts'
 import type { ApiRoute } from '../../route.ts'
 import { deployerOf, parseTime } from './backups.ts'
@@ -17,6 +18,8 @@ import { deployerOf, parseTime } from './backups.ts'
 interface Call {
   /** Undefined for an admin. A deployer must get only the volumes of its stacks. */
   readonly deployer: StoredUser | undefined
+  /** The name that the history shows. */
+  readonly user?: string | undefined
   readonly signal: AbortSignal
 }
 
@@ -42,7 +45,11 @@ export interface VolumeHistoryDeps {
   nowMs(): number
 }
 
-const toCall = (caller: Caller): Call => ({ deployer: deployerOf(caller), signal: caller.signal })
+const toCall = (caller: Caller): Call => ({
+  deployer: deployerOf(caller),
+  user: caller.user && nameOf(caller.user),
+  signal: caller.signal,
+})
 
 export function volumeHistoryRoutes(deps: VolumeHistoryDeps): readonly ApiRoute[] {
   return [

@@ -7,6 +7,7 @@ import type { ReleaseStep, Service, Volume } from '../../../../../proto/gen/obje
 import { EssaimError } from '../../../../shared/base/errors.ts'
 import type { WriteView } from '../../../store/index.ts'
 import { findLinks } from '../../../task-rules/route-needs.ts'
+import { toActingUser } from '../../../facts/acting-user.ts'
 import { commitOperation, enterPhase, volumesOfOperation } from '../../../volumes/operations.ts'
 import { decidePhase } from '../../../volumes/phases.ts'
 import { adviseUndo } from '../model/data-history.ts'
@@ -44,7 +45,14 @@ function startStaging(run: Run, step: ReleaseStep): StepResult {
     return failed({ code: 'restore-failed', quote: error.message })
   }
   for (const volume of listVolumes(run))
-    view.update('volume', { ...volume, operation: volume.operation && { ...volume.operation, releaseId: release.id } })
+    view.update('volume', {
+      ...volume,
+      operation: volume.operation && {
+        ...volume.operation,
+        releaseId: release.id,
+        user: toActingUser(view, release.user),
+      },
+    })
   return WROTE
 }
 
