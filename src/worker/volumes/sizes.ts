@@ -11,6 +11,8 @@ const PAUSE_FACTOR = 200
 const NOTABLE_CHANGE = 0.01
 
 interface Measurement {
+  /** The volume's name at that time. Data gets another one when a restore replaces it. */
+  readonly name: string
   readonly bytes: number
   /** Undefined if the volume could not be read. */
   readonly fingerprint: DirectorySurvey['fingerprint'] | undefined
@@ -59,7 +61,8 @@ export class VolumeSizes {
     for (const volume of volumes) {
       const before = this.#known.get(volume.dataId)
       const startMs = this.#clock.monotonicMs()
-      if (before !== undefined && (!before.isStale || startMs < before.dueMs)) continue
+      // Users decide by its size whether to keep replaced data, so it does not wait for its turn.
+      if (before !== undefined && (!before.isStale || (startMs < before.dueMs && before.name === volume.name))) continue
       // A volume that vanishes meanwhile needs no size.
       // eslint-disable-next-line essaim/no-discarded-errors -- an unknown size is measured again later
       const survey = await this.#disk.measure(volume.name, signal).catch(() => before)
@@ -70,6 +73,7 @@ export class VolumeSizes {
       const count = (before?.count ?? 0) + 1
       const dueMs = endMs + Math.max(computeBackoffMs(MEASURING_BACKOFF, count), (endMs - startMs) * PAUSE_FACTOR)
       this.#known.set(volume.dataId, {
+        name: volume.name,
         bytes: isNotable ? measured : before.bytes,
         fingerprint,
         count,
