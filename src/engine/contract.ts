@@ -377,7 +377,13 @@ export interface ContainerStreams {
   execCreate(reference: string, request: ExecCreateRequest): Promise<string>
   execStart(
     execId: string,
-    options: { readonly detach: boolean; readonly tty: boolean; readonly height?: number; readonly width?: number },
+    options: {
+      readonly detach: boolean
+      readonly tty: boolean
+      readonly hangsUp?: boolean
+      readonly height?: number
+      readonly width?: number
+    },
     signal: AbortSignal,
   ): Promise<AttachedStreams | undefined>
   execResize(execId: string, height: number, width: number): Promise<void>

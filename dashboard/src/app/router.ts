@@ -38,8 +38,9 @@ addEventListener('hashchange', () => route.set(parseRoute(location.hash)))
 
 export const useRoute = (): Route => useStore(route)
 
-/** Goes to a URL from `href`, as a click on a link does. */
+/** Goes to a URL from `href`. It closes the open dialog first, so that Back does not offer its action again. */
 export function navigate(url: string): void {
+  closeDialog()
   location.hash = url
 }
 
@@ -53,4 +54,8 @@ export function setParams(changes: Params): void {
 /** Like `useState`, but keeps the value in the URL. A missing parameter is ''. */
 export function useParam(key: string): [value: string, set: (value: string) => void] {
   return [useRoute().params[key] ?? '', (value) => setParams({ [key]: value })]
+}
+
+export function closeDialog(): void {
+  setParams({ action: '', target: '' })
 }

@@ -3,15 +3,13 @@ import type { ComponentChildren } from 'preact'
 import { useLayoutEffect, useRef, useState } from 'preact/hooks'
 import type { UserRole } from '../../../src/shared/api-types/users.ts'
 import { messageOf } from '../../../src/shared/base/errors.ts'
-import { setParams } from '../app/router.ts'
+import { closeDialog, setParams } from '../app/router.ts'
 import { refresh } from '../data/live.ts'
 import { useMay } from '../data/user.ts'
 import { Command } from './command.tsx'
 import { formatSentence } from './format.ts'
 import { Notice } from './state.tsx'
 import { showToast } from './toast.tsx'
-
-const clearAction = (): void => setParams({ action: '', target: '' })
 
 interface ActionButtonProps {
   readonly action: string
@@ -57,7 +55,7 @@ export function useModal() {
   return dialog
 }
 
-export function Dialog({ title, wide, onClose = clearAction, children }: DialogProps) {
+export function Dialog({ title, wide, onClose = closeDialog, children }: DialogProps) {
   return (
     <dialog ref={useModal()} tabIndex={-1} class={`dialog ${wide ? 'wide' : ''}`} aria-label={title} onCancel={onClose}>
       <div class="column">
@@ -82,7 +80,7 @@ interface ActionDialogProps extends DialogProps {
 
 /** Asks before an action, with the fields in `children`, and shows the equivalent command. */
 export function ActionDialog({ command, confirm, loses, disabled, run, children, ...dialog }: ActionDialogProps) {
-  const { onClose = clearAction } = dialog
+  const { onClose = closeDialog } = dialog
   const { busy, error, submit } = useSubmit(run, onClose)
   return (
     <Dialog {...dialog}>

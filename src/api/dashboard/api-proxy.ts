@@ -35,12 +35,12 @@ export class ApiProxy extends Agent {
     await pipeline(upstream, response)
   }
 
-  /** Starts an exec with a terminal, and returns its raw connection. */
+  /** Starts an exec with a terminal, and returns its raw connection. The exec ends with that connection. */
   startExec(path: string, identity: OutgoingHttpHeaders): Promise<Duplex> {
     const headers = { 'Content-Type': 'application/json', Connection: 'Upgrade', Upgrade: 'tcp', ...identity }
     const call = this.#open('POST', path, headers)
     return new Promise((resolve, reject) => {
-      call.once('error', reject).end(JSON.stringify({ Tty: true }))
+      call.once('error', reject).end(JSON.stringify({ Tty: true, HangUp: true }))
       call.once('response', ({ statusCode: status = 502 }) => {
         reject(permissionDenied('exec-refused', 'the exec was not started', { facts: { status } }))
         call.destroy()

@@ -28,6 +28,12 @@ export const EXEC_START_FIELDS = fieldsUnder('', [
   ['Detach', 'flag', 'does not wait, and attaches nothing', { test: EXEC }],
   ['Tty', 'flag', 'raw output instead of multiplexed frames', { test: EXEC }],
   ['ConsoleSize', 'integers', 'initial size of the terminal: height, width', { since: 42, test: EXEC }],
+  [
+    'HangUp',
+    'flag',
+    'when the client leaves or ends the input, the command gets SIGHUP, and SIGKILL 5 s later (Essaim)',
+    { test: 'test/e2e/dashboard-inputs.test.ts: a shell ends' },
+  ],
 ])
 
 const INTEGERS: readonly string[] = [

@@ -1,13 +1,14 @@
 /** Runs additional processes in containers, for `docker exec` and health probes. */
 import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { bestEffortSync } from '../../shared/base/best-effort.ts'
+import { bestEffort, bestEffortSync } from '../../shared/base/best-effort.ts'
 import { endsWithin } from '../../shared/base/clock.ts'
 import { conflict, invalidArgument, notFound } from '../../shared/base/errors.ts'
 import { newLocalId } from '../../shared/base/ids.ts'
 import type { ExecCreateRequest, ExecInspect } from '../../shared/api-types/containers.ts'
 import {
   giveStreams,
+  hangUpSession,
   killProbe,
   resizeTerminal,
   StreamHub,
@@ -37,6 +38,8 @@ import { createInput } from './output.ts'
 const KEPT_EXECS = 64
 /** How long a resize waits for an exec to start. dockerd waits equally long before it reports an error. */
 const RESIZE_TIMEOUT_MS = 10_000
+/** A command that outlasts its hang-up for this long is killed. */
+const HANG_UP_GRACE_MS = 5_000
 
 interface Exec {
   readonly id: string
@@ -58,6 +61,8 @@ export interface ExecStartOptions {
   readonly tty: boolean
   readonly height?: number
   readonly width?: number
+  /** Ends the command when its client leaves, or ends the input. */
+  readonly hangsUp?: boolean
   /** Aborts a start that has not finished. */
   readonly deadline?: AbortSignal
 }
@@ -155,7 +160,21 @@ export class ExecTable {
       throw error
     }
     if (!subscription) return undefined
-    return attached(exec, tty, subscription, signal)
+    const left = Promise.withResolvers<undefined>()
+    if (options.hangsUp) void left.promise.then(() => bestEffort('hang up an exec', () => this.#hangUp(exec)))
+    return attached(exec, subscription, signal, () => left.resolve(undefined))
+  }
+
+  async #hangUp(exec: Exec): Promise<void> {
+    if (exec.state !== 'running') return
+    const { clock } = this.#context.options
+    const processes = (): readonly number[] => this.#listProcesses(exec.container)
+    hangUpSession(exec.pid, processes())
+    if (!(await endsWithin(clock, HANG_UP_GRACE_MS, exec.done))) await killProbe(exec.pid, processes, clock)
+  }
+
+  #listProcesses(container: Container): readonly number[] {
+    return this.#context.cgroups.processes(cgroupOf(this.#context, container))
   }
 
   async #run(exec: Exec, options: ExecStartOptions): Promise<void> {
@@ -314,7 +333,7 @@ export class ExecTable {
     const id = await this.create(container, { Cmd: command, AttachStdout: true, AttachStderr: true })
     const exec = this.#get(id)
     const kill = (): void => {
-      const processes = (): readonly number[] => this.#context.cgroups.processes(cgroupOf(this.#context, container))
+      const processes = (): readonly number[] => this.#listProcesses(container)
       if (exec.pid > 0 && exec.state === 'running') void killProbe(exec.pid, processes, this.#context.options.clock)
     }
     signal.addEventListener('abort', kill, { once: true })
@@ -342,16 +361,18 @@ function removeFiles(directory: string): void {
   bestEffortSync('remove the files of an exec', () => rmSync(directory, { recursive: true, force: true }))
 }
 
-function attached(exec: Exec, tty: boolean, subscription: Subscription, signal: AbortSignal): AttachedStreams {
+/** @param onLeave is called when the client has left, or has ended the input */
+function attached(exec: Exec, subscription: Subscription, signal: AbortSignal, onLeave: () => void): AttachedStreams {
   const close = (): void => {
     subscription.close()
     if (exec.request.AttachStdin) exec.hub.closeStdin()
+    onLeave()
   }
   if (signal.aborted) close()
   else signal.addEventListener('abort', close, { once: true })
   return {
-    tty,
-    stdin: exec.request.AttachStdin ? createInput(exec.hub, true) : undefined,
+    tty: exec.request.Tty ?? false,
+    stdin: exec.request.AttachStdin ? createInput(exec.hub, true).once('finish', onLeave) : undefined,
     output: untilDone(subscription, exec.done, signal),
     close,
   }

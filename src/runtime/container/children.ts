@@ -40,7 +40,7 @@ export function listDescendants(pid: number): readonly number[] {
     .flatMap((child) => [...listDescendants(Number(child)), Number(child)])
 }
 
-/** Sends SIGKILL to a process that may have exited. */
-export function killQuietly(pid: number): void {
-  bestEffortSync('kill a process', () => unlessErrno(['ESRCH'], () => process.kill(pid, 'SIGKILL')))
+/** Sends a signal to a process that may have exited. */
+export function killQuietly(pid: number, signal: NodeJS.Signals = 'SIGKILL'): void {
+  bestEffortSync('kill a process', () => unlessErrno(['ESRCH'], () => process.kill(pid, signal)))
 }

@@ -34,5 +34,5 @@ export { freeMemory, idleSample, readCounters, readHeldMemory, readMemoryUse, sa
 export { StreamHub, type Subscription } from './stream-hub.ts'
 export { readMemoryPeak, readMemoryRoom } from './memory-room.ts'
 export { countOomKills, limitMemory, machineMemory, outOfMemoryCause } from './memory.ts'
-export { killProbe } from './probe-kill.ts'
+export { hangUpSession, killProbe } from './exec-sessions.ts'
 export { killQuietly } from './children.ts'

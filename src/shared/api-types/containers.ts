@@ -519,6 +519,7 @@ export interface ExecStartRequest {
   readonly Detach?: boolean | null
   readonly Tty?: boolean | null
   readonly ConsoleSize?: readonly number[] | null
+  readonly HangUp?: boolean | null
 }
 
 /** `GET /exec/{id}/json`. */

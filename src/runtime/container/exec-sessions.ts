@@ -1,4 +1,4 @@
-/** Ends a health check with all processes that it has started. */
+/** Ends a health check or a shell, with the processes that it has started. */
 import { sleep, type Clock } from '../../shared/base/clock.ts'
 import { readKernelFile } from '../../shared/base/read-state.ts'
 import { killQuietly } from './children.ts'
@@ -52,5 +52,19 @@ export async function killProbe(pid: number, processes: () => readonly number[],
       killed.add(member.pid)
     }
     await sleep(clock, ROUND_MS)
+  }
+}
+
+/**
+ * Signals the session of a command, as a terminal does when it is closed. Processes under `nohup` or `setsid` continue.
+ *
+ * @param processes the pids of the container
+ */
+export function hangUpSession(pid: number, processes: readonly number[]): void {
+  const session = readRelatives(pid)[0]?.session
+  for (const member of processes.flatMap(readRelatives).filter((each) => each.session === session)) {
+    killQuietly(member.pid, 'SIGHUP')
+    // A suspended job would not handle the signal.
+    killQuietly(member.pid, 'SIGCONT')
   }
 }
