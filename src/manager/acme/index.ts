@@ -13,6 +13,6 @@
  */
 export { createAcmeLoop } from './loop.ts'
 export { validateOwnCertificate } from './own.ts'
-export { certificateStates, pendingChallenges, servedCertificates } from './served.ts'
+export { certificateStates, keepCertificates, pendingChallenges, servedCertificates } from './served.ts'
 export { secretsUsedBy, validateAcmeSettings } from './settings.ts'
 export { isDomain, isWildcard } from '../../shared/syntax/domains.ts'

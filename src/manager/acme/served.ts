@@ -2,6 +2,7 @@
 import type { HttpCertificate, HttpChallenge } from '../../../proto/gen/dispatcher.ts'
 import { CertificateState, type AcmeCertificate_Issued } from '../../../proto/gen/objects.ts'
 import type { ReadView } from '../store/contract.ts'
+import { invalidArgument } from '../../shared/base/errors.ts'
 import { wildcardOf } from '../../shared/syntax/domains.ts'
 import { OwnCertificates } from './own.ts'
 import { retryAtMs } from './plan.ts'
@@ -69,6 +70,25 @@ export function certificateStates(view: ReadView, dateMs: number): readonly Cert
       if (facts.notAfterMs === 0) return { ...facts, state: 'self-signed' }
       return { ...facts, state: facts.notAfterMs > dateMs ? 'valid' : 'expired' }
     })
+}
+
+/**
+ * Changes or removes a secret, unless a name would lose its valid certificate by that.
+ *
+ * @param change writes to `view`, whose transaction the error aborts
+ * @throws invalid-argument `secret-in-use`
+ */
+export function keepCertificates(view: ReadView, secretName: string, dateMs: number, change: () => void): void {
+  const listValid = (): readonly CertificateState[] =>
+    certificateStates(view, dateMs).filter(({ state }) => state === 'valid')
+  const served = listValid().filter(({ source }) => source === `secret ${secretName}`)
+  change()
+  if (served.length === 0) return
+  const stillValid = new Set(listValid().map(({ domain }) => domain))
+  const lost = served.map(({ domain }) => domain).filter((domain) => !stillValid.has(domain))
+  if (lost.length === 0) return
+  const problem = `secret '${secretName}' is in use as the only valid certificate of ${lost.join(', ')}`
+  throw invalidArgument('secret-in-use', `${problem}: create a secret with another one first, or remove the route`)
 }
 
 function factsOf(

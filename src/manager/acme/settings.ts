@@ -22,10 +22,10 @@ export function acmeSettingsOf(view: ReadView): AcmeSettings | undefined {
 /** Returns the URL of the authority's directory, which is also the id of the account there. */
 export const directoryOf = (settings: AcmeSettings): string => settings.directoryUrl || LETS_ENCRYPT
 
-/** Returns the names of the secrets that ordering needs at present. */
+/** Returns the names of the secrets that the enabled ingress has for its orders. */
 export function secretsUsedBy(view: ReadView): readonly string[] {
-  const settings = acmeSettingsOf(view)
-  return settings ? [settings.eabSecret, settings.dnsSecret].filter((name) => name !== '') : []
+  const { enabled, acme } = view.cluster()?.http ?? {}
+  return enabled === true && acme ? [acme.eabSecret, acme.dnsSecret].filter((name) => name !== '') : []
 }
 
 /**

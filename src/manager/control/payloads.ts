@@ -12,9 +12,10 @@ import type {
   UpdateSecretRequest,
 } from '../../../proto/gen/control.ts'
 import type { ConfigSpec, SecretSpec, Annotations, Config, Secret } from '../../../proto/gen/objects.ts'
+import { nameOf } from '../../shared/service-spec/lookups.ts'
 import { invalidArgument } from '../../shared/base/errors.ts'
 import { newClusterObjectId } from '../../shared/base/ids.ts'
-import { secretsUsedBy, validateOwnCertificate } from '../acme/index.ts'
+import { keepCertificates, secretsUsedBy, validateOwnCertificate } from '../acme/index.ts'
 import type { ReadView, WriteView } from '../store/contract.ts'
 import { requireSpecSeen } from '../store/spec-lock.ts'
 import { ListFilters } from './filters.ts'
@@ -42,7 +43,7 @@ export function addConfig(view: WriteView, id: string, spec: ConfigSpec | undefi
 
 const FILTER_KEYS = ['id', 'name', 'names', 'label']
 
-export function secretHandlers({ store, random }: ControlParts) {
+export function secretHandlers({ store, random, systemClock = store.clock }: ControlParts) {
   return {
     async createSecret({ spec }: CreateSecretRequest): Promise<Secret> {
       const id = newClusterObjectId(random)
@@ -65,14 +66,17 @@ export function secretHandlers({ store, random }: ControlParts) {
       const id = await store.update((view) => {
         const secret = relabeled(find(view, 'secret', reference), version, spec)
         validateOwnCertificate(secret.spec)
-        view.update('secret', secret)
+        keepCertificates(view, nameOf(secret), systemClock.wallMs(), () => view.update('secret', secret))
         return secret.id
       })
       return store.view((view) => redactSecret(find(view, 'secret', id)))
     },
 
     async removeSecret({ reference }: RemoveRequest): Promise<Empty> {
-      await store.update((view) => removeUnused(view, 'secret', reference, (id) => view.remove('secret', id)))
+      await store.update((view) => {
+        const remove = (): void => removeUnused(view, 'secret', reference, (id) => view.remove('secret', id))
+        keepCertificates(view, nameOf(find(view, 'secret', reference)), systemClock.wallMs(), remove)
+      })
       return {}
     },
   }

@@ -12,6 +12,7 @@ import { useMay, useVisibleOnly } from '../../data/user.ts'
 import { ActionButton, ActionDialog, Ago, compareNames, Empty, Loaded, Name } from '../../ui/index.ts'
 import { Section, Table, type Column } from '../../ui/index.ts'
 import { CreateNetwork, CreatePayload, type PayloadKind } from './create.tsx'
+import { useIngressUse } from './ingress-secrets.ts'
 
 const LISTED_USERS = 4
 
@@ -162,9 +163,16 @@ function Payloads({ kind, title, summary }: PayloadProps) {
     ...(container?.Configs?.map(({ ConfigID }) => ConfigID) ?? []),
   ])
   const toName = ({ Spec }: Secret | Config): string => Spec.Name ?? ''
+  const describeIngressUse = useIngressUse()
+  const showUsers = (row: Secret | Config) => {
+    const names = findUsers(row.ID)
+    const ofIngress = kind === 'secret' ? describeIngressUse(toName(row)) : ''
+    if (ofIngress === '') return <UsedBy names={names} />
+    return [ofIngress, names.length > 0 && ['; ', <UsedBy names={names} />]]
+  }
   const columns: readonly Column<Secret | Config>[] = [
     { title: 'Name', cell: (row) => <Name name={toName(row)} /> },
-    { title: 'Used by', cell: ({ ID }) => <UsedBy names={findUsers(ID)} /> },
+    { title: 'Used by', cell: showUsers },
     { title: 'Created', cell: ({ CreatedAt }) => <Ago at={CreatedAt} />, wideOnly: true },
     {
       title: '',
