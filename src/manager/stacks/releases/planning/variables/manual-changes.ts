@@ -6,15 +6,17 @@ import { withoutDigest } from '../../../../../shared/syntax/image-reference.ts'
 import type { ReadView } from '../../../../store/index.ts'
 import { imageOf } from '../../model/databases.ts'
 import type { Draft } from '../draft.ts'
-import { contentOf, listReleases } from '../../model/records.ts'
+import { contentOf, hasTakenEffect, listLeftServices, listReleases } from '../../model/records.ts'
 import { listFieldChanges, withContainer } from '../../model/specs.ts'
 
-/** A complete release that was not made by hand. */
+/** A release that has taken effect, and was not made by hand. */
 interface Baseline {
   /** By the names of the services. */
   readonly specs: ReadonlyMap<string, ServiceSpec | undefined>
   /** The fields that it has set, as `formatField` names them. Undefined for a whole deployment, which sets all. */
   readonly fields: ReadonlySet<string> | undefined
+  /** For a failed release: the services that have kept its specs. It says nothing about the others. */
+  readonly left: readonly string[] | undefined
 }
 
 const formatField = (service: string, field: string): string => `${field} of ${service}`
@@ -31,7 +33,8 @@ export function askAboutManualChanges(draft: Draft, existing: readonly Service[]
   const baselines = listBaselines(view, stack)
   const overwritten = draft.changes.flatMap((change) => {
     const current = existing.find((service) => nameOf(service) === change.Name)?.spec
-    const fieldsByBaseline = Map.groupBy(listFields(change), (field) => findBaseline(baselines, field))
+    const ofService = baselines.filter(({ left }) => left?.includes(change.Name) ?? true)
+    const fieldsByBaseline = Map.groupBy(listFields(change), (field) => findBaseline(ofService, field))
     return [...fieldsByBaseline].flatMap(([baseline, plannedFields]) => {
       const released = baseline?.specs.get(change.Name)
       // With nothing to compare, any of the fields may have been set by hand.
@@ -56,7 +59,7 @@ const unpinned = (spec: ServiceSpec): ServiceSpec => withContainer(spec, { image
 /** Returns the newest first. */
 function listBaselines(view: ReadView, stack: string): readonly Baseline[] {
   return listReleases(view, stack)
-    .filter(({ state, origin }) => state === ReleaseState.COMPLETE && origin !== ReleaseOrigin.SERVICES)
+    .filter((release) => hasTakenEffect(view, release) && release.origin !== ReleaseOrigin.SERVICES)
     .map((release) => {
       const { services, changesJson } = contentOf(view, release)
       const changes = JSON.parse(changesJson || '[]') as readonly ReleaseChange[]
@@ -64,6 +67,7 @@ function listBaselines(view: ReadView, stack: string): readonly Baseline[] {
       return {
         specs: new Map(services.map(({ name, spec }) => [name, spec])),
         fields: isWholeDeployment ? undefined : new Set(changes.flatMap(listFields)),
+        left: release.state === ReleaseState.COMPLETE ? undefined : listLeftServices(view, release),
       }
     })
 }
