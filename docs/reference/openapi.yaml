@@ -6155,6 +6155,12 @@ components:
         HasLiveChanges:
           description: True if it has failed, but has verified the new versions of some services and left them running.
           type: boolean
+        RunningServices:
+          description: "If it has failed or was cancelled, and no later release is complete: the services that still have its
+            specs."
+          type: array
+          items:
+            type: string
         Uninterruptible:
           description: The work that must end before the release can be replaced, such as `the migration shop_migrate`.
           type: string
@@ -6360,6 +6366,9 @@ components:
         KeptEnvFiles:
           description: Only for the release that runs.
           $ref: "#/components/schemas/KeptEnvFiles"
+        RunningValues:
+          description: Only for the release that runs.
+          $ref: "#/components/schemas/RunningValues"
         Project:
           description: Only if the release came from a client's directory.
           $ref: "#/components/schemas/ProjectTraits"
@@ -6473,6 +6482,10 @@ components:
           description: Accepts exactly these `Questions`, until a release of the stack completes. Empty if the request needs no
             further consent.
           type: string
+        RollbackTo:
+          description: For a rollback, the release to which it returns.
+          type: integer
+          format: int64
         NeedsRelease:
           description: "With `Run`: whether the command needs this release. Otherwise, send the request as the run's `Project`."
           type: boolean
@@ -7058,6 +7071,33 @@ components:
       required:
         - State
         - Message
+    RunningValues:
+      type: object
+      properties:
+        Files:
+          description: Includes the files that git tracks.
+          $ref: "#/components/schemas/KeptEnvFiles"
+        Shell:
+          type: object
+          additionalProperties:
+            type: string
+          description: The values from the shell that services and configs show anyway.
+        Withheld:
+          type: array
+          items:
+            type: string
+          description: The other variables that had a value. It is the content of a secret, or the cluster has only its hash.
+        Inactive:
+          type: array
+          items:
+            type: string
+          description: The services whose profiles were inactive.
+      required:
+        - Files
+        - Shell
+        - Withheld
+        - Inactive
+      description: What a client without the project's directory and shell needs to repeat the running release.
     SentRelease:
       type: object
       properties:

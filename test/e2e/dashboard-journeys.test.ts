@@ -5,9 +5,9 @@
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { after, afterEach, before, test } from 'node:test'
-import type { Locator, Page } from 'playwright-core'
+import type { Page } from 'playwright-core'
 import { backupsOf, inTask } from '../kit/backup-cluster.ts'
-import { findViolations, LocalDashboard, TestBrowser } from '../kit/browser.ts'
+import { click, findViolations, LocalDashboard, see, TestBrowser } from '../kit/browser.ts'
 import { eventually, TestCluster, type TestHost } from '../kit/cluster.ts'
 import { TestUsers } from '../kit/users.ts'
 import { runningTask, volumesNamed } from '../kit/volumes.ts'
@@ -89,19 +89,6 @@ async function visit(role: Role, view: string): Promise<Page> {
   return page
 }
 
-const click = (within: Page | Locator, role: 'link' | 'button', name: string): Promise<void> =>
-  within.getByRole(role, { name, exact: true }).first().click()
-
-/** Waits for a text, and says what the page shows instead if it does not come. */
-async function see(within: Page | Locator, text: string | RegExp): Promise<void> {
-  try {
-    await within.getByText(text).filter({ visible: true }).first().waitFor()
-  } catch (error) {
-    const page = 'page' in within ? within.page() : within
-    throw new Error(`"${String(text)}" is not in:\n${await page.locator('body').innerText()}`, { cause: error })
-  }
-}
-
 async function checkAccessibility(page: Page): Promise<void> {
   violations.push(...(await findViolations(page)).map((text) => `${page.url()}: ${text}`))
 }
@@ -137,7 +124,10 @@ test('a deployer pastes a Compose file, corrects its mistakes, sees what would c
   await page
     .getByLabel(/^Files/)
     .setInputFiles({ name: 'key.txt', mimeType: 'text/plain', buffer: Buffer.from('sesame') })
-  await page.getByLabel('Variables').fill('TOKEN=hunter2')
+  await page
+    .getByLabel(/^Files/)
+    .setInputFiles({ name: '.env', mimeType: 'text/plain', buffer: Buffer.from('TOKEN=hunter2') })
+  await see(page, 'Added: key.txt and .env.')
   await click(page, 'button', 'Show what would change')
   await see(page, 'Create secret shop_key')
   await see(page, 'essaim stack deploy shop')
@@ -167,7 +157,7 @@ test("the editor opens with the stack's file, keeps its variables, and names the
   await page.getByRole('dialog').waitFor({ state: 'detached' })
   await dropFiles(page, { 'compose.yml': SHOP.replace('replicas: 2', 'replicas: 3'), '.env': 'TOKEN=hunter3' })
   await see(page.locator('.editor'), 'replicas: 3')
-  assert.equal(await page.getByLabel('Variables').inputValue(), 'TOKEN=hunter3')
+  await see(page, 'Added: .env.')
   await click(page, 'button', 'Show what would change')
   await see(page, /deploy\.replicas\s*2 → 3/)
   await see(page, 'replaces its tasks')

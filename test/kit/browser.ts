@@ -14,7 +14,7 @@ import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import type { Readable, Writable } from 'node:stream'
 import type { AxeResults } from 'axe-core'
-import { chromium, type Browser, type BrowserContextOptions, type Page } from 'playwright-core'
+import { chromium, type Browser, type BrowserContextOptions, type Locator, type Page } from 'playwright-core'
 import { PRODUCT, ROOT, type TestHost } from './cluster.ts'
 import type { TestUsers } from './users.ts'
 
@@ -103,6 +103,19 @@ export class TestBrowser implements AsyncDisposable {
 
   [Symbol.asyncDispose](): Promise<void> {
     return this.#browser.close()
+  }
+}
+
+export const click = (within: Page | Locator, role: 'link' | 'button', name: string): Promise<void> =>
+  within.getByRole(role, { name, exact: true }).first().click()
+
+/** Waits for a text, and says what the page shows instead if it does not come. */
+export async function see(within: Page | Locator, text: string | RegExp): Promise<void> {
+  try {
+    await within.getByText(text).filter({ visible: true }).first().waitFor()
+  } catch (error) {
+    const page = 'page' in within ? within.page() : within
+    throw new Error(`"${String(text)}" is not in:\n${await page.locator('body').innerText()}`, { cause: error })
   }
 }
 

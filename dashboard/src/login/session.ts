@@ -7,6 +7,18 @@ const listeners = new Set<(reason: string) => void>()
 /** Returns '' if nobody has logged in. */
 export const readToken = (): string => localStorage.getItem(KEY) ?? ''
 
+/** Empties this tab's `sessionStorage` unless it is of the current session. Unsaved edits may contain passwords. */
+function forgetOtherSessions(): void {
+  const token = readToken()
+  if (sessionStorage.getItem(KEY) === token) return
+  sessionStorage.clear()
+  if (token !== '') sessionStorage.setItem(KEY, token)
+}
+
+forgetOtherSessions()
+// Another tab has logged in or out.
+addEventListener('storage', forgetOtherSessions)
+
 async function post<Reply>(path: string, body: object): Promise<Reply> {
   const headers = { 'Content-Type': 'application/json' }
   const response = await fetch(path, { method: 'POST', headers, body: JSON.stringify(body) })
@@ -18,6 +30,7 @@ async function post<Reply>(path: string, body: object): Promise<Reply> {
 /** Exchanges the code of a link, or the response of a passkey, for a session. Rejects with the reason. */
 export async function logIn(request: LoginRequest): Promise<void> {
   localStorage.setItem(KEY, (await post<LoginReply>('/login', request)).Token)
+  forgetOtherSessions()
 }
 
 /** Only the team's dashboard has passkeys. They need Safari 18.4, Chrome 129 or Firefox 119. */
@@ -50,6 +63,7 @@ export async function logOut(): Promise<void> {
 export function endSession(token: string, reason: string): void {
   if (![token, ''].includes(readToken())) return
   localStorage.removeItem(KEY)
+  forgetOtherSessions()
   for (const listener of listeners) listener(reason)
 }
 

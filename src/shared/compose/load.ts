@@ -96,7 +96,9 @@ export function mergeComposeFiles(named: readonly string[], options: ComposeLoad
   const directory = withMemory(options.directory)
   const { workingDir, envFiles } = locateProject(files, { ...options, directory })
   const defaults = new Map<string, readonly EnvLine[]>()
-  const shell = withProjectName({ ...options, directory }, envFiles)
+  // The cluster may keep the lines of the others.
+  const ownEnvFiles = envFiles.filter((path) => directory.read(path) !== undefined)
+  const shell = withProjectName({ ...options, directory }, ownEnvFiles)
   const outer = { ...shell, ...toGeneralVariables(stackVariables) }
   const findKept = (path: string) => findKeptLines(keptEnvFiles?.Defaults, workingDir, path)
   const reading = { directory, defaults, findKept }
@@ -104,7 +106,7 @@ export function mergeComposeFiles(named: readonly string[], options: ComposeLoad
   // A variable of the stack names a directory of the nodes on purpose.
   const projectDir = Object.hasOwn(stackVariables, 'PWD') ? undefined : workingDir
   const storedValues = new Set<string>()
-  const limits = { own: toOwnEnvironment({ ...options, directory, own: shell }, workingDir, envFiles), storedValues }
+  const limits = { own: toOwnEnvironment({ ...options, directory, own: shell }, workingDir, ownEnvFiles), storedValues }
   const loading = { ...options, ...limits, ...reading, environment, workingDir, projectDir, depth: 0, ...startRun() }
   const { origins } = loading
   const whole = withoutDottedNames(loadTogether(files, loading))

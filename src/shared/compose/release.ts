@@ -44,6 +44,7 @@ import { checkService } from './unsupported.ts'
 import { checkStoredMounts, describeUntracked } from './untracked-sources.ts'
 import { given, isSame, type Tree } from './values.ts'
 import { EnvFiles } from './variables/env-files.ts'
+import { wasTracked } from './variables/kept-files.ts'
 import { wasMentioned } from './variables/mentioned.ts'
 import { listOverrideEffects } from './variables/overridden.ts'
 import { recordVariables, type RecordedVariables } from './variables/record.ts'
@@ -72,6 +73,8 @@ export interface ReleaseInput {
    * `Data`. Builds, and the paths that the stack has got from its project, are listed for the caller to fill in.
    */
   readonly keepsMissingFiles?: boolean
+  /** Default: true. A caller without the project's directory lacks all env files, which is no news. */
+  readonly namesKeptFiles?: boolean
   /** With `keepsMissingFiles`: returns the Dockerfile with which a service, such as `shop_web`, was last built. */
   readonly findEarlierDockerfile?: Conversion['findEarlierDockerfile']
   /** Says whether the env file, secret or config at an absolute path is not in git. By default, all are in git. */
@@ -261,7 +264,7 @@ function toSwarmProject(conversion: Conversion, prepared: readonly Prepared[], r
 
 function convert(
   conversion: Conversion,
-  { running, variablesOf = conversion.stack, untracked, isLocal = () => false }: ReleaseInput,
+  { running, variablesOf = conversion.stack, untracked, isLocal = () => false, namesKeptFiles = true }: ReleaseInput,
 ): Omit<ProjectRelease, 'checks'> {
   const { file, services, stack: namespace, keepsMissingFiles } = conversion
   if (services.size === 0) conversion.refuse('services', 'the project has no service, or none without a profile')
@@ -301,12 +304,17 @@ function convert(
     Sources: listSources(conversion),
   }
   const specs = new Map(converted.map(([name, { Spec }]) => [name, Spec]))
-  const isUntracked = (path: string): boolean => isLocal(path) || envFiles.kept.some((each) => each.path === path)
+  const isUntracked = (path: string): boolean => {
+    const kept = envFiles.kept.find((each) => each.path === path)
+    return kept === undefined ? isLocal(path) : !wasTracked(file.keptEnvFiles, kept.name)
+  }
   const { record, localValues } = recordVariables({ ...conversion, envFiles, isLocal: isUntracked, specs, request })
   if (!keepsMissingFiles) reportKeptSecrets(conversion, stack)
   const overrides = listOverrideEffects({ file, envFiles, isLocal }, variablesOf)
   const { mentioned = [], news = [] } = Object.groupBy(
-    [...envFiles.listEffects(variablesOf), ...overrides],
+    [...envFiles.listEffects(variablesOf), ...overrides].filter(
+      ({ kind }) => namesKeptFiles || kind !== 'kept-env-file',
+    ),
     (effect) => (wasMentioned(effect, running.variableUsage, file.keptEnvFiles) ? 'mentioned' : 'news'),
   )
   for (const effect of news) conversion.report(effect)

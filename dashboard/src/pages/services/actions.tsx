@@ -52,7 +52,7 @@ export function ServiceDialogs({ service }: Props) {
   if (action === 'stop' || action === 'start')
     return <StopDialog action={action} stack={serviceStackOf(service)} service={serviceNameOf(service)} />
   if (action === 'shell') return <ShellDialog service={service} />
-  if (followsReleases) return <ReleaseDialogs stack={serviceStackOf(service)} />
+  if (followsReleases) return <ReleaseDialogs stack={serviceStackOf(service)} service={serviceNameOf(service)} />
   return action === 'rollback' && followsReleases === false ? <RollbackDialog service={service} /> : null
 }
 

@@ -47,11 +47,12 @@ export function Editor({ text, mistake, onChange }: EditorProps) {
   const view = useRef<EditorView>(null)
   const notify = useRef(onChange)
   notify.current = onChange
+  const isReplacing = useRef(false)
   useLayoutEffect(() => {
     // In a shadow root, CodeMirror sets its styles without a <style>, which the Content-Security-Policy would block.
     const root = host.current?.attachShadow({ mode: 'open' })
     const listener = EditorView.updateListener.of(({ docChanged, state }) => {
-      if (docChanged) notify.current(state.doc.toString())
+      if (docChanged && !isReplacing.current) notify.current(state.doc.toString())
     })
     view.current = new EditorView({
       ...(root && { root, parent: root }),
@@ -62,7 +63,11 @@ export function Editor({ text, mistake, onChange }: EditorProps) {
   }, [])
   useLayoutEffect(() => {
     const doc = view.current?.state.doc
-    if (doc && doc.toString() !== text) view.current?.dispatch({ changes: { from: 0, to: doc.length, insert: text } })
+    if (doc === undefined || doc.toString() === text) return
+    // This is no edit by the user, even if CodeMirror changes the line endings.
+    isReplacing.current = true
+    view.current?.dispatch({ changes: { from: 0, to: doc.length, insert: text } })
+    isReplacing.current = false
   }, [text])
   useEffect(() => {
     if (view.current) markMistake(view.current, mistake)

@@ -6,15 +6,22 @@ import {
   formatUser,
   summarizeChanges,
 } from '../../../../src/shared/api-types/release-texts.ts'
-import { isInProgress, type Release, type ReleaseStep } from '../../../../src/shared/api-types/releases.ts'
+import {
+  isInProgress,
+  type Release,
+  type ReleasePlan,
+  type ReleaseStep,
+} from '../../../../src/shared/api-types/releases.ts'
 import { api } from '../../api.ts'
 import { href, useParam } from '../../app/router.ts'
+import { useServices } from '../../data/cluster.ts'
 import { useMay } from '../../data/user.ts'
 import { useLive } from '../../data/live.ts'
 import * as ui from '../../ui/index.ts'
 import { VolumeChoices } from '../volumes/choices.tsx'
 import { Changes } from './changes.tsx'
 import { Comparison } from './comparison.tsx'
+import { describeOutcome, findCurrent } from './current.ts'
 import { useBuildLog, useReleases } from './data.ts'
 import { ReviewDialog } from './review.tsx'
 
@@ -47,10 +54,12 @@ export function Commit({ release }: { readonly release: Release }) {
 }
 
 function createColumns(all: readonly Release[]): readonly ui.Column<Release>[] {
-  const current = all.find(({ State }) => State === 'complete')
+  const current = findCurrent(all)
   const showAction = (release: Release) =>
-    release === all[0] && release === current ? (
+    release === current ? (
       <span class="muted">Current</span>
+    ) : release.RunningServices ? (
+      <span class="muted">Current for {ui.formatList(release.RunningServices)}</span>
     ) : release.LostImages ? (
       <span class="muted">Cannot return: an image is lost</span>
     ) : (
@@ -139,6 +148,8 @@ function Details({ release, all }: { readonly release: Release; readonly all: re
       <Commit release={release} />
     </span>
   )
+  const services = useServices().data?.filter((service) => ui.serviceStackOf(service) === release.Stack) ?? []
+  const outcome = describeOutcome(release, all, services)
   const cancel = State === 'running' && (
     <ui.ActionButton action="cancel" role="deployer">
       Cancel the release
@@ -147,6 +158,7 @@ function Details({ release, all }: { readonly release: Release; readonly all: re
   return (
     <ui.Section title={`Release ${Number}`} summary={summary} actions={cancel}>
       {Error && <ui.Notice tone="danger">{ui.formatSentence(Error)}</ui.Notice>}
+      {outcome && <p>{outcome}</p>}
       {LastLines.length > 0 && <ui.LastLines label="The last lines of the failed task" lines={LastLines} />}
       {Notes.map((note) => (
         <p key={note}>{ui.formatSentence(note)}</p>
@@ -216,7 +228,13 @@ function BuildLog({ release }: { readonly release: Release }) {
   )
 }
 
-export function ReleaseDialogs({ stack }: { readonly stack: string }) {
+interface DialogProps {
+  readonly stack: string
+  /** The service on whose page the dialog is open. */
+  readonly service?: string | undefined
+}
+
+export function ReleaseDialogs({ stack, service }: DialogProps) {
   const running = useReleases(stack).data?.find(isInProgress)
   const [action] = useParam('action')
   const [target] = useParam('target')
@@ -238,10 +256,22 @@ export function ReleaseDialogs({ stack }: { readonly stack: string }) {
         </p>
       </ui.ActionDialog>
     )
-  return action === 'rollback' ? <RollbackDialog stack={stack} target={target} /> : null
+  return action === 'rollback' ? <RollbackDialog stack={stack} service={service} target={target} /> : null
 }
 
-function RollbackDialog({ stack, target }: { readonly stack: string; readonly target: string }) {
+function RollbackScope({ stack, service, plan }: DialogProps & { readonly plan: ReleasePlan }) {
+  const isUnchanged = service !== undefined && plan.Changes.every(({ Name }) => Name !== service)
+  return (
+    <>
+      <p>
+        The whole stack {stack} returns to release {plan.RollbackTo}.
+      </p>
+      {isUnchanged && <ui.Notice tone="warning">{service} does not change.</ui.Notice>}
+    </>
+  )
+}
+
+function RollbackDialog({ stack, service, target }: DialogProps & { readonly target: string }) {
   const [withData, setWithData] = useState(false)
   const [withVariables, setWithVariables] = useState(false)
   const [kept, setKept] = useState<readonly string[]>([])
@@ -265,6 +295,7 @@ function RollbackDialog({ stack, target }: { readonly stack: string; readonly ta
   return (
     <ReviewDialog
       choices={choice}
+      explain={(plan) => <RollbackScope stack={stack} service={service} plan={plan} />}
       stack={stack}
       title={`Roll ${stack} back${target && ` to release ${target}`}`}
       confirm="Roll back"

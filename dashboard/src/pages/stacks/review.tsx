@@ -5,6 +5,7 @@ import { restoresData } from '../../../../src/shared/api-types/release-texts.ts'
 import {
   isInProgress,
   type ApplyRequest,
+  type Release,
   type ReleasePlan,
   type ReleaseRequest,
   type RollbackRequest,
@@ -26,12 +27,14 @@ export interface Proposal {
 interface ReviewProps {
   readonly stack: string
   readonly title: string
+  /** Says more about the plan, at the top of the dialog. */
+  readonly explain?: (plan: ReleasePlan) => ComponentChildren
   readonly confirm: string
   readonly command: readonly string[]
   readonly propose: () => Promise<Proposal>
   /** Inputs that change the command, and so the plan. */
   readonly choices?: ComponentChildren
-  readonly onStarted?: () => void
+  readonly onStarted?: (release: Release) => void
 }
 
 type Review = Proposal & { readonly plan: ReleasePlan }
@@ -39,7 +42,7 @@ type Review = Proposal & { readonly plan: ReleasePlan }
 /** The status with which the cluster refuses a plan that is no longer the same, or a second release. */
 const CONFLICT = 409
 
-export function ReviewDialog({ stack, propose, onStarted, choices, ...dialog }: ReviewProps) {
+export function ReviewDialog({ stack, propose, onStarted, choices, explain, ...dialog }: ReviewProps) {
   const [live, setLive] = useState<Live<Review>>({})
   const [acceptedToken, setAcceptedToken] = useState('')
   const [skipsCheck, setSkipsCheck] = useState(false)
@@ -74,7 +77,7 @@ export function ReviewDialog({ stack, propose, onStarted, choices, ...dialog }: 
         if (error instanceof ApiError && error.status === CONFLICT) await review()
         throw error
       })
-    onStarted?.()
+    onStarted?.(started)
     const onlyStarts = live.data?.plan.OnlyStarts
     if (onlyStarts !== undefined && !isInProgress(started)) {
       navigate(href('stacks', stack))
@@ -100,6 +103,7 @@ export function ReviewDialog({ stack, propose, onStarted, choices, ...dialog }: 
       disabled={changes.length === 0 || (token !== '' && token !== acceptedToken)}
       run={start}
     >
+      {live.data && explain?.(live.data.plan)}
       {choices}
       <label class="row deploy-prune">
         <input type="checkbox" checked={skipsCheck} onChange={() => setSkipsCheck(!skipsCheck)} />

@@ -1,6 +1,11 @@
 /** The variables of a stack: change them, and give them to the running services. */
 import { useState } from 'preact/hooks'
-import { findKey, listUnused, parseKey } from '../../../../src/shared/api-types/stack-variables.ts'
+import {
+  findKey,
+  listUnused,
+  parseKey,
+  type StackVariablesBody,
+} from '../../../../src/shared/api-types/stack-variables.ts'
 import { api } from '../../api.ts'
 import { useParam } from '../../app/router.ts'
 import { useLive } from '../../data/live.ts'
@@ -67,17 +72,17 @@ export function Variables({ stack }: StackProps) {
       <ui.Loaded live={live}>
         {() => <ui.Table label="Variables" columns={columns} rows={keys} rowKey={(key) => key} empty={empty} />}
       </ui.Loaded>
-      {live.data && <Dialogs stack={stack} keys={keys} />}
+      {live.data && <Dialogs stack={stack} variables={live.data.Variables} />}
     </ui.Section>
   )
 }
 
-type DialogProps = StackProps & { readonly keys: readonly string[] }
+type DialogProps = StackProps & { readonly variables: StackVariablesBody['Variables'] }
 
-function Dialogs({ stack, keys }: DialogProps) {
+function Dialogs({ stack, variables }: DialogProps) {
   const [action] = useParam('action')
   const [target] = useParam('target')
-  if (action === 'set') return <SetDialog stack={stack} keys={keys} />
+  if (action === 'set') return <SetDialog stack={stack} variables={variables} />
   if (action === 'unset')
     return (
       <ui.ActionDialog
@@ -109,15 +114,17 @@ async function proposeApplication(stack: string): Promise<Proposal> {
   return (await import('./draft.ts')).proposeSettings(stack, Settings)
 }
 
-function SetDialog({ stack, keys }: DialogProps) {
+/** A variable keeps its value until the user types another one. */
+export function SetDialog({ stack, variables }: DialogProps) {
   const [target] = useParam('target')
   const [name, setName] = useState(target)
-  const [value, setValue] = useState('')
+  const [typed, setTyped] = useState<string>()
+  const stored = new Map(Object.entries(variables))
+  const value = typed ?? stored.get(name) ?? stored.get(target) ?? ''
   const save = async (): Promise<void> => {
-    await api.call('POST /stacks/{name}/variables', {
-      params: { name: stack },
-      body: { Set: { [findKey(name, keys)]: value } },
-    })
+    const key = findKey(name, [...stored.keys()])
+    if (typed === undefined && stored.has(key)) return
+    await api.call('POST /stacks/{name}/variables', { params: { name: stack }, body: { Set: { [key]: value } } })
   }
   return (
     <ui.ActionDialog
@@ -135,7 +142,7 @@ function SetDialog({ stack, keys }: DialogProps) {
           rows={2}
           spellcheck={false}
           value={value}
-          onInput={(event) => setValue(event.currentTarget.value)}
+          onInput={(event) => setTyped(event.currentTarget.value)}
         />
       </ui.Field>
     </ui.ActionDialog>

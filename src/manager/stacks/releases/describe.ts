@@ -13,7 +13,7 @@ import { createOutputFilter, hideValues } from './planning/variables/hide.ts'
 import { describeProgress, findCrash } from './running/progress.ts'
 import { findUninterruptibleWork } from './model/open-work.ts'
 import { findCommand } from './model/commands.ts'
-import { contentOf, listReleases } from './model/records.ts'
+import { contentOf, listLeftServices, listReleases } from './model/records.ts'
 import { PUBLIC_FIELD } from './model/specs.ts'
 import { hasLiveChanges } from './model/unverified.ts'
 import { listPublishedPorts, listUrls, noteUnservedRoutes } from './model/urls.ts'
@@ -63,6 +63,7 @@ export function toReleaseJson(view: ReadView, release: Release, showsValues: boo
   const Uninterruptible = findUninterruptibleWork(view, release)
   const all = listReleases(view, release.stack)
   const isNewestComplete = all.find(({ state }) => state === ReleaseState.COMPLETE)?.id === release.id
+  const RunningServices = listRunningServices(view, release, all)
   const isLive = isNewestComplete && all[0]?.id === release.id
   const URLs = isNewestComplete && showsValues ? listUrls(view, release.stack) : []
   const Ports = isNewestComplete && showsValues ? listPublishedPorts(view, release.stack) : []
@@ -77,6 +78,7 @@ export function toReleaseJson(view: ReadView, release: Release, showsValues: boo
     CreatedAt: new Date(release.createdAtMs).toISOString(),
     ...(endedAtMs > 0 && { EndedAt: new Date(endedAtMs).toISOString() }),
     ...(release.state === ReleaseState.FAILED && hasLiveChanges(view, release) && { HasLiveChanges: true }),
+    ...(RunningServices.length > 0 && { RunningServices }),
     ...(Uninterruptible !== undefined && { Uninterruptible }),
     ...toFailureJson(release, showsValues ? hide : undefined),
     ...(failedTaskId !== '' && { FailedTask: failedTaskId }),
@@ -99,6 +101,14 @@ export function toReleaseJson(view: ReadView, release: Release, showsValues: boo
       }
     }),
   }
+}
+
+/** Returns the services that a failed release has left, and that no later release has replaced. */
+function listRunningServices(view: ReadView, release: Release, all: readonly Release[]): readonly string[] {
+  const later = all.filter(({ number }) => number > release.number)
+  if (later.some(({ state }) => state === ReleaseState.COMPLETE)) return []
+  const replaced = new Set(later.flatMap((each) => listLeftServices(view, each)))
+  return listLeftServices(view, release).filter((name) => !replaced.has(name))
 }
 
 /** @param hide removes passwords from a quoted text. Without it, nothing is quoted */

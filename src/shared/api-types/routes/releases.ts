@@ -13,7 +13,7 @@ import {
   type Infer,
   type RouteTable,
 } from './declaration.ts'
-import { KeptEnvFiles, ReleaseVariables, VariableUsage } from './stack-variables.ts'
+import { KeptEnvFiles, ReleaseVariables, RunningValues, VariableUsage } from './stack-variables.ts'
 
 /** The inputs of all builds of a release are one entry of the Raft log. */
 const MAX_DOCKERFILE_LENGTH = 128 << 10
@@ -442,6 +442,8 @@ export const ReleasePlan = z.object({
    * consent.
    */
   Token: z.optional(TEXT),
+  /** For a rollback, the release to which it returns. */
+  RollbackTo: z.optional(INTEGER),
   /** With `Run`: whether the command needs this release. Otherwise, send the request as the run's `Project`. */
   NeedsRelease: z.optional(FLAG),
   /** Set if nothing happens but the start of these services. The stack may then get no new release. */
@@ -523,6 +525,8 @@ export const Release = z.object({
   State: ReleaseState,
   /** True if it has failed, but has verified the new versions of some services and left them running. */
   HasLiveChanges: z.optional(FLAG),
+  /** If it has failed or was cancelled, and no later release is complete: the services that still have its specs. */
+  RunningServices: z.optional(TEXTS),
   /** The work that must end before the release can be replaced, such as `the migration shop_migrate`. */
   Uninterruptible: z.optional(TEXT),
   /** Why it has failed, in one sentence. */
@@ -562,6 +566,8 @@ export const ReleaseContent = z.object({
   VariableUsage: z.optional(VariableUsage),
   /** Only for the release that runs. */
   KeptEnvFiles: z.optional(KeptEnvFiles),
+  /** Only for the release that runs. */
+  RunningValues: z.optional(RunningValues),
   /** Only if the release came from a client's directory. */
   Project: z.optional(ProjectTraits),
 })

@@ -57,6 +57,19 @@ export const KeptEnvFiles = z.object({
 })
 export type KeptEnvFiles = Infer<typeof KeptEnvFiles>
 
+/** What a client without the project's directory and shell needs to repeat the running release. */
+export const RunningValues = z.object({
+  /** Includes the files that git tracks. */
+  Files: KeptEnvFiles,
+  /** The values from the shell that services and configs show anyway. */
+  Shell: TEXT_MAP,
+  /** The other variables that had a value. It is the content of a secret, or the cluster has only its hash. */
+  Withheld: TEXTS,
+  /** The services whose profiles were inactive. */
+  Inactive: TEXTS,
+})
+export type RunningValues = Infer<typeof RunningValues>
+
 /** The places from which the templates of a release get their values. */
 export const VariableSources = z.object({
   Usage: VariableUsage,

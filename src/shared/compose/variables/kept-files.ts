@@ -29,6 +29,12 @@ export function findKeptLines(
   return file?.Lines.map((line) => ({ ...line, place: `${line.Name} in the cluster's copy of ${name}` }))
 }
 
+/** Returns true if git has tracked the kept file. Only the dashboard gets such files. */
+export function wasTracked(kept: KeptEnvFiles | undefined, name: string): boolean {
+  const files = kept === undefined ? [] : [...kept.Defaults, ...kept.EnvFiles]
+  return files.some(({ Name, State }) => Name === name && State === 'tracked')
+}
+
 export function listKeptLines(kept: KeptEnvFiles | undefined): readonly EnvLine[] {
   return kept === undefined ? [] : [...kept.Defaults, ...kept.EnvFiles].flatMap(({ Lines }) => Lines)
 }

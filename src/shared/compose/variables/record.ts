@@ -112,15 +112,13 @@ function listUsedReferences({ file, envFiles, services }: Recording): readonly R
 }
 
 /**
- * Returns the variables of these uses that come from a local file, so that a client without the file can repeat the
+ * Returns the variables of these uses that come from an env file, so that a client without the file can repeat the
  * release. A build's secret from this machine must not stay in the cluster.
  */
-function listKeptNames({ file, isLocal }: Recording, uses: readonly Reference[]): readonly string[] {
-  const effective = new Set(listDefaultLines(file))
-  const localLines = [...file.defaults].flatMap(([path, lines]) => (isLocal(path) ? lines : []))
-  const local = new Set(localLines.filter((line) => effective.has(line)).map(({ Name }) => Name))
+function listKeptNames({ file }: Recording, uses: readonly Reference[]): readonly string[] {
+  const ofFiles = new Set(listDefaultLines(file).map(({ Name }) => Name))
   const secrets = new Set(listBuildSecrets(file).map(({ source }) => file.project.secrets.get(source)?.environment))
-  return uses.map(({ name }) => name).filter((name) => local.has(name) && !secrets.has(name))
+  return uses.map(({ name }) => name).filter((name) => ofFiles.has(name) && !secrets.has(name))
 }
 
 function listInactive({ stack, file, services }: Recording): readonly string[] {

@@ -2,6 +2,7 @@
 import { namesOf, toFileKey } from '../../../../shared/api-types/stack-variables.ts'
 import type {
   KeptEnvFiles,
+  RunningValues,
   VariableFile,
   VariableLine,
   VariableUsage,
@@ -12,6 +13,8 @@ import {
   hashValue,
   listDefaults,
   listReferencedNames,
+  listTemplateLines,
+  type FixedUses,
   type TemplateGroup,
   type VariableRecord,
 } from './variable-record.ts'
@@ -66,21 +69,66 @@ function hashLines(files: readonly VariableFile[]): VariableRecord['Local'] {
   return Object.fromEntries(hashes)
 }
 
-/** Returns what a client needs in order to deploy without the untracked env files. */
+/** Returns what a client needs in order to deploy without the untracked env files, or without any. */
 export function describeKeptValues(record: VariableRecord): {
   readonly VariableUsage: VariableUsage
   readonly KeptEnvFiles: KeptEnvFiles
+  readonly RunningValues: RunningValues
 } {
+  const { Usage } = withOmittedValues(record).Sources
+  return {
+    VariableUsage: Usage,
+    KeptEnvFiles: selectFiles(record, isLocal),
+    RunningValues: describeRunningValues(record),
+  }
+}
+
+function selectFiles(record: VariableRecord, isWanted: (file: VariableFile) => boolean): KeptEnvFiles {
   const whole = withOmittedValues(record)
-  const defaults = listDefaults(whole).filter(isLocal)
+  const defaults = listDefaults(whole).filter(isWanted)
   // Each use of a file has recorded only the lines that it needs. An omitted service's `env_file` may be outdated.
-  const partsByName = Map.groupBy([...record.Sources.EnvFiles.filter(isLocal), ...defaults], ({ Name }) => Name)
-  const names = new Set(defaults.map(({ Name }) => Name))
-  const Defaults = [...names].map((Name): VariableFile => {
-    return { Name, State: 'local', Lines: joinLines(partsByName.get(Name) ?? []) }
+  const partsByName = Map.groupBy([...record.Sources.EnvFiles.filter(isWanted), ...defaults], ({ Name }) => Name)
+  const states = new Map(defaults.map(({ Name, State }) => [Name, State]))
+  const Defaults = [...states].map(([Name, State]): VariableFile => {
+    return { Name, State, Lines: joinLines(partsByName.get(Name) ?? []) }
   })
-  const EnvFiles = whole.Sources.EnvFiles.filter(isLocal)
-  return { VariableUsage: whole.Sources.Usage, KeptEnvFiles: { Defaults, EnvFiles } }
+  return { Defaults, EnvFiles: whole.Sources.EnvFiles.filter(isWanted) }
+}
+
+/** Returns what a client needs in order to deploy without the project's directory, and without the shell. */
+function describeRunningValues(record: VariableRecord): RunningValues {
+  const { Sources, Settings, Inactive = [] } = withOmittedValues(record)
+  const { Defaults, EnvFiles } = selectFiles(record, ({ State }) => State !== 'missing')
+  const hashed = listHashedUses(record, listLines(Defaults))
+  const readable = listReadableNames(record)
+  const shown = Object.entries(Sources.Shell).filter(([name]) => readable.has(name))
+  const Shell = { ...Object.fromEntries(shown), ...Settings?.Sources.Shell }
+  const names = new Set([...Object.keys(Sources.Shell), ...hashed.map(({ Name }) => Name)])
+  const withheld = names.difference(new Set(Object.keys(Shell)))
+  // A line that the shell has overridden must not take the place of the withheld value.
+  const effective = Defaults.map((file) => ({ ...file, Lines: file.Lines.filter(({ Name }) => !withheld.has(Name)) }))
+  return { Files: { Defaults: effective, EnvFiles }, Shell, Withheld: [...withheld], Inactive }
+}
+
+/** Returns the uses whose values come neither from the stack nor from these lines, and that no setting has recorded. */
+function listHashedUses({ Fixed, Settings }: VariableRecord, lines: readonly VariableLine[]): FixedUses {
+  const templates = new Map(lines.map(({ Name, Template = '' }) => [Name, Template]))
+  const known = Fixed.filter(({ Name, IsStored, Value }) => {
+    const template = templates.get(Name)
+    const isOfLine = template !== undefined && (template.includes('$') || hashValue(template) === Value)
+    return Value === undefined || IsStored || isOfLine
+  })
+  const knownNames = new Set([...known.map(({ Name }) => Name), ...(Settings?.Names ?? [])])
+  return Fixed.filter(({ Name }) => !knownNames.has(Name))
+}
+
+/** Returns the variables in services and configs, which a deployer can inspect anyway. */
+function listReadableNames(record: VariableRecord): ReadonlySet<string> {
+  const groups = [record, ...(record.earlier ?? [])]
+  const lines = groups.flatMap((group) =>
+    listTemplateLines({ ...group, Payloads: group.Payloads.filter(({ Kind }) => Kind === 'config') }),
+  )
+  return withIndirectNames(lines.flatMap(listReferences), listLines(groups.flatMap(({ Sources }) => Sources.Defaults)))
 }
 
 /** Takes the lines for each variable from the first part that has any. */

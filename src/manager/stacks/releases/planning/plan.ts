@@ -256,6 +256,7 @@ function finishPlan(
       Warnings: assessment.warnings,
       Questions: questions.map(toApiQuestion),
       Token: consent.missingToken,
+      ...(rollbackTo > 0 && { RollbackTo: rollbackTo }),
       ...(desired.run !== undefined && { NeedsRelease: hasWork }),
       ...(!hasWork && started.length > 0 && { OnlyStarts: started }),
       ...(draft.unrepeated.length > 0 && { Unrepeated: draft.unrepeated }),
