@@ -16,7 +16,7 @@ const ORDER = '{"msg":"paid","order_id":9007199254740993,"time":"15ms","total":1
 const SHOP = `services:
   db:
     image: shop:1
-    command: [sh, -c, 'cat /order; busybox seq 400; sleep 1; echo needle; busybox seq 401 800; exec sleep 100000']
+    command: [sh, -c, 'cat /order; echo "$$(busybox seq 400; echo needle; busybox seq 401 800)"; exec sleep 100000']
     healthcheck: { disable: true }
     stop_grace_period: 0s
     configs: [order]

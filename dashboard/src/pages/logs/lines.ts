@@ -7,6 +7,8 @@ import { Store, useStore } from '../../data/store.ts'
 const PAGE_LINES = 300
 /** More would make the page slow. The lines at the other end are dropped. */
 const MAX_LINES = 1_500
+/** Lines that were written together have one time, and the user may look for any of them. The rest counts as later. */
+const MOMENT_LINES = MAX_LINES - 2 * PAGE_LINES
 /** New lines are shown at this interval, however fast they come. */
 const RENDER_MS = 250
 const RETRY_MS = 3_000
@@ -71,13 +73,15 @@ class LogFeed {
   /** Shows the lines before and after a time, or else the newest ones. */
   showAround(time: string | undefined): Promise<void> {
     return this.#run(async (signal) => {
-      const [before, after] = await Promise.all([
+      const [before, during, after] = await Promise.all([
         this.#read({ ...(time && { until: time }), tail: PAGE_LINES }, signal),
-        time === undefined ? [] : this.#read({ since: time }, signal),
+        time === undefined ? [] : this.#read({ since: time, until: addNanosecond(time) }, signal, MOMENT_LINES),
+        time === undefined ? [] : this.#read({ since: addNanosecond(time) }, signal),
       ])
       const hasEarlier = before.length >= PAGE_LINES
-      const hasLater = after.length >= PAGE_LINES
-      this.#change({ lines: [...before, ...after], hasEarlier, hasLater })
+      const isCut = during.length >= MOMENT_LINES
+      const hasLater = isCut || after.length >= PAGE_LINES
+      this.#change({ lines: [...before, ...during, ...(isCut ? [] : after)], hasEarlier, hasLater })
     })
   }
 
