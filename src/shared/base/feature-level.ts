@@ -59,6 +59,9 @@ export const SAVED_CHANGES_LEVEL = 14
 /** From this level on, a target of alerts has a subscription. Earlier managers would drop it, and send everything. */
 export const ALERT_SUBSCRIPTIONS_LEVEL = 14
 
+/** From this level on, nodes and the operations of volumes record the user who has changed or started them. */
+export const ACTING_USERS_LEVEL = 14
+
 /**
  * Checks that the cluster supports a feature. Code that sends a request to the leader may have to call this too: a
  * leader with an earlier build does not know the feature, and would drop it instead of refusing it.

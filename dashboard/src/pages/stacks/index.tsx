@@ -5,7 +5,7 @@ import type { Problem } from '../../../../src/shared/api-types/status.ts'
 import { href, useParam, useRoute, type PageProps } from '../../app/router.ts'
 import { useServices, useStatus } from '../../data/cluster.ts'
 import type { Live } from '../../data/live.ts'
-import { useMay } from '../../data/user.ts'
+import { useMay, useVisibleOnly } from '../../data/user.ts'
 import { StopButtons, StopDialog } from './stops.tsx'
 import { STACK_ACTIONS } from '../../../../src/shared/api-types/stops.ts'
 import {
@@ -93,7 +93,7 @@ function StackList() {
   )
   const [action] = useParam('action')
   const empty = (
-    <Empty title="There are no stacks yet" command="essaim stack deploy shop">
+    <Empty title={`There are no stacks${useVisibleOnly() || ' yet'}`} command="essaim stack deploy shop">
       Paste or drop a Compose file, and see what it would create before you deploy it.
     </Empty>
   )
