@@ -7,6 +7,7 @@ import { systemRandom } from '../../../src/shared/base/ids.ts'
 import { newRaftKey, readRaftKeys, writeRaftKeys } from '../../../src/daemon/manager/raft-key-file.ts'
 import { writeMemberRecord, type ManagerConfiguration } from '../../../src/daemon/manager/configuration.ts'
 import { GroupEntry, type EntryComponents } from '../../../src/daemon/manager/group-entry.ts'
+import { ManagerSecrets, type SecretsComponents } from '../../../src/daemon/manager/secrets.ts'
 import { newUnlockKey } from '../../../src/manager/ca/index.ts'
 
 describe('the keys of the log on disk', () => {
@@ -27,7 +28,8 @@ describe('the keys of the log on disk', () => {
     await writeMemberRecord(dir, { raftId: 2, recoveredAtMs: 0 })
     const configuration = { stateDir: dir, start: { kind: 'join' } } as ManagerConfiguration
     const options = { configuration, certificatesDir: dir, forceNewCluster: false }
-    const entry = new GroupEntry({ secrets: {} } as EntryComponents, options, new AbortController().signal)
+    const secrets = new ManagerSecrets({} as SecretsComponents, { stateDir: dir, certificatesDir: dir })
+    const entry = new GroupEntry({ secrets } as EntryComponents, options, new AbortController().signal)
     await assert.rejects(entry.prepare(), { code: 'raft-keys-missing', hint: /"essaim node demote"/ })
   })
 
