@@ -1,5 +1,5 @@
 # A database with a password, a volume and a health check, and a web interface for it.
-# docs/guides/stacks.md explains it line by line.
+# First create its secret: openssl rand -base64 24 | essaim secret create database_password -
 services:
   database:
     image: postgres:17

@@ -51,7 +51,7 @@ export function createSidebar(pages: Pages): readonly SidebarGroup[] {
   const toLink = (path: string): Link => ({ text: listHeadings(pages.get(path) ?? '')[0] ?? path, link: `/${path}` })
   const listDirectory = (directory: string): string[] => [...pages.keys()].filter((path) => path.startsWith(directory))
   const start = ['index.md', 'docs/tutorial.md', 'docs/concepts.md', 'docs/comparison.md', 'docs/index.md']
-  const inside = ['ARCHITECTURE.md', 'HACKING.md', ...listDirectory('docs/design/')]
+  const inside = ['ARCHITECTURE.md', 'HACKING.md', ...listDirectory('docs/design/'), 'test/attacks.md']
   const sections = read(INDEX).split(/^## /m).slice(1)
   return [
     { text: 'Start', collapsed: false, items: start.map(toLink) },

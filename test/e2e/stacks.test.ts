@@ -341,10 +341,8 @@ CMD ["sh", "-c", "trap 'exit 0' TERM; httpd -f -p ${port} -h /www & wait"]
   assert.equal(status, 0, stderr)
 }
 
-test('the application of docs/guides/stacks.md is deployed with its secret, volume and health checks', async () => {
+test('the application of deploy/examples/notes.yaml is deployed with its secret, volume and health checks', async () => {
   const example = join(ROOT, 'deploy/examples/notes.yaml')
-  const [, page = ''] = /```yaml\n([^]*?)```/.exec(readFileSync(join(ROOT, 'docs/guides/stacks.md'), 'utf8')) ?? []
-  assert.ok(page.length > 0 && readFileSync(example, 'utf8').endsWith(page), 'the page shows another file')
   await buildStandIn('postgres:17', 5432)
   await buildStandIn('adminer:5', 8080)
   writeFileSync(join(directory, 'password'), 'correct horse')

@@ -113,7 +113,7 @@ describe('--no-cache reuses nothing', () => {
     await buildx('one', 'FROM box:1\nCOPY file /', 'poison')
     await buildx('two', 'FROM box:1\nCOPY file /', 'honest', '--no-cache')
     assert.equal(await read('two', '/file'), 'honest')
-    // docs/design/attacks.md lists this as something that a build can do.
+    // test/attacks.md lists this as something that a build can do.
     await buildx('three', 'FROM box:1\nCOPY file /', 'honest')
     assert.equal(await read('three', '/file'), 'poison')
   })

@@ -47,7 +47,7 @@ const PARTS: Readonly<Record<string, () => readonly Item[]>> = {
   'escape-unchecked': () =>
     findFiles('test/escape').map((file) => ({ kind: 'isolated', file, env: { ESSAIM_TEST_UNCHECKED: '1' } })),
   attacks() {
-    const pages = ['docs/design/attacks.md', 'docs/reference/advisories.md'].map((page) =>
+    const pages = ['test/attacks.md', 'docs/reference/advisories.md'].map((page) =>
       readFileSync(join(ROOT, page), 'utf8'),
     )
     const named = pages.join('\n').match(/(?<=\| `)(unit|integration|e2e)\/\S+\.test\.ts/g) ?? []

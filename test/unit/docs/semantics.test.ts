@@ -11,7 +11,7 @@ function promisesIn(page: string): readonly string[] {
   return tables.flatMap((table) => (/^\|.*\| test \|\n/.test(table) ? table.trimEnd().split('\n').slice(2) : []))
 }
 
-for (const page of ['test/semantics.md', 'docs/design/attacks.md', 'docs/reference/advisories.md']) {
+for (const page of ['test/semantics.md', 'test/attacks.md', 'docs/reference/advisories.md']) {
   test(`every promise in ${page} names a test that exists`, () => {
     const rows = promisesIn(page)
     assert.ok(rows.length > 0)
