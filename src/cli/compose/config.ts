@@ -1,7 +1,7 @@
 /** `essaim compose config`. It needs no cluster, and never shows a stack's stored variables. */
 import { Readable } from 'node:stream'
 import { invalidArgument } from '../../shared/base/errors.ts'
-import { describeLeftOutFiles } from '../../shared/compose/file-choice.ts'
+import { chooseWithoutStack } from '../../shared/compose/file-choice.ts'
 import { escapeDollars, interpolateTree } from '../../shared/compose/interpolate.ts'
 import { withJobsApart } from '../../shared/compose/job-section.ts'
 import { mergeComposeFiles, parseMergedFiles, type ComposeFile } from '../../shared/compose/load.ts'
@@ -13,7 +13,7 @@ import { tree, type Tree } from '../../shared/compose/values.ts'
 import type { Cli, CommandSpec, OptionValues } from '../command.ts'
 import { writeOutput } from '../output-file.ts'
 import { toLines } from '../output/releases.ts'
-import { findProject } from './project.ts'
+import { nameProject, readProjectSource } from './project.ts'
 
 const FORMATS = ['yaml', 'json']
 
@@ -51,14 +51,15 @@ export const config: CommandSpec = {
 }
 
 async function render(cli: Cli, names: readonly string[], options: OptionValues): Promise<string> {
-  const { stack, source } = await findProject(cli, options)
+  const given = await readProjectSource(cli, options)
+  const chosen = given.paths.length === 0 ? chooseWithoutStack(given) : undefined
+  const { stack, source } = nameProject({ ...given, chosen }, options)
   const list = Object.entries(LISTS).find(([flag]) => options[flag] === true)?.[1]
   const skipInterpolation = options['interpolate'] === false && list === undefined
   if (skipInterpolation && names.length > 0)
     throw invalidArgument('flag', '--no-interpolate prints the whole project, so it takes no services')
   const merged = mergeComposeFiles(source.paths, { ...source, stack, skipInterpolation })
-  const leftOut = source.paths.length === 0 ? describeLeftOutFiles(source) : []
-  cli.stderr.write(toLines([...leftOut, ...merged.warnings]))
+  cli.stderr.write(toLines(merged.warnings))
   const format = (content: Tree): string => {
     const named = { name: stack, ...content }
     return options['format'] === 'json' ? `${JSON.stringify(named, undefined, 2)}\n` : formatYaml(named)

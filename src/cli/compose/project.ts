@@ -66,12 +66,17 @@ export async function openProject(cli: Cli, options: OptionValues, intent: Inten
  * @throws invalid-argument `compose-file`, `project-name`, `stack-name`
  */
 export async function findProject(cli: Cli, options: OptionValues): Promise<Project> {
+  return nameProject(await readProjectSource(cli, options), options)
+}
+
+/** Returns what the flags and the shell say about the project's files. */
+export async function readProjectSource(cli: Cli, options: OptionValues): Promise<ProjectSource> {
   const name = options['projectName'] as string | undefined
   const profiles = options['profile'] as string[] | undefined
   const directory = options['projectDirectory'] as string | undefined
   const envFilesOfShell = cli.env['COMPOSE_ENV_FILES'] || undefined
   const envFiles = (options['envFile'] as string[] | undefined) ?? envFilesOfShell?.split(',')
-  const source: ProjectSource = {
+  return {
     ...(await readSource(cli, options['file'] as string[] | undefined)),
     environment: {
       ...cli.env,
@@ -82,8 +87,12 @@ export async function findProject(cli: Cli, options: OptionValues): Promise<Proj
     projectDirectory: directory && toComposePath(directory),
     fileFlag: '-f',
   }
+}
+
+/** @throws invalid-argument `compose-file`, `project-name`, `stack-name` */
+export function nameProject(source: ProjectSource, options: OptionValues): Project {
   // `-p` accepts the name of any stack, even one that Compose would refuse.
-  const stack = name || findProjectName(source.paths, source)
+  const stack = (options['projectName'] as string | undefined) || findProjectName(source.paths, source)
   checkName(stack)
   return { stack, source }
 }

@@ -7,8 +7,12 @@ import { createSizeLimit } from './limits.ts'
 
 const BLANK = /\s*(?:#.*\s*)*/y
 const NAME = /(?:export[ \t]+)?([\w.[\]-]+)[ \t]*(?:([=:])[ \t]*|(?=#|\r?$))/my
-/** Quoted values may span several lines. */
-const QUOTED = /(?:'((?:\\'|[^'])*)'|"([^"\\]*(?:\\[^][^"\\]*)*)")(?=[ \t]*(?:#|\r?$))/my
+/**
+ * Quoted values may span several lines. As in Compose, a value ends at its closing quote, and another entry may follow.
+ * A single word there is skipped: it may be the rest of a password, which must not be recorded as a name.
+ */
+const QUOTED =
+  /(?:'((?:\\'|[^'])*)'|"([^"\\]*(?:\\[^][^"\\]*)*)")[ \t]*(?:[\w.[\]-]+(?=[ \t]*\r?$)|(?=#|\r?$|[\w.[\]-]+=))/my
 /** Without quotes, a comment needs a space before it. */
 const PLAIN = /(?!['"]).*?(?=$|(?<=[ \t])#)/my
 const ESCAPES: Readonly<Record<string, string>> = { n: '\n', r: '\r', t: '\t', '\\': '\\', '"': '"', $: '$$' }

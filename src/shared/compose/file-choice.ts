@@ -6,7 +6,8 @@ import type { ReleaseSource } from '../api-types/releases.ts'
 import { resolvePath } from '../base/clean-path.ts'
 import { invalidArgument } from '../base/errors.ts'
 import { toSafeText } from '../base/safe-text.ts'
-import { findDefaultFiles, listComposeFileVariable, locateProject, NAMES, OVERRIDES, toShortPath } from './find.ts'
+import { findComposeFiles, findDefaultFiles, listComposeFileVariable, locateProject } from './find.ts'
+import { NAMES, OVERRIDES, toShortPath } from './find.ts'
 import type { ComposeFileChoice, DefaultFiles } from './find.ts'
 import { withEnvFiles, type ComposeLoadOptions } from './load.ts'
 import { isBelow } from './project-mounts.ts'
@@ -60,14 +61,23 @@ export function chooseComposeFiles(options: ComposeLoadOptions, input: ChoiceInp
 }
 
 /**
- * Says which files Docker Compose would add, for a command that knows no stack.
+ * Chooses the files for a command that knows no stack and changes nothing: those of `COMPOSE_FILE` in the env files.
+ * Returns undefined if the usual search applies.
+ *
  * @throws invalid-argument `compose-file`
  */
-export function describeLeftOutFiles(options: ComposeLoadOptions): readonly string[] {
-  if (listComposeFileVariable(options.environment).length > 0) return []
-  const found = findDefaultFiles(options)
-  const leftOut = listFilesOfCompose(options, found).filter((path) => path !== found.file)
-  return leftOut.length === 0 ? [] : [`${formatPaths(options, leftOut)} is left out; name the files with -f`]
+export function chooseWithoutStack(options: ComposeLoadOptions): ComposeFileChoice | undefined {
+  if (listComposeFileVariable(options.environment).length > 0) return undefined
+  const { file, override } = findDefaultFiles(options)
+  const listed = listFilesOfVariable(options, file)
+  if (listed.length > 0)
+    return {
+      files: listed.map((path) => toShortPath(options, path)),
+      notes: [`using ${formatPaths(options, listed)}, as COMPOSE_FILE says`],
+    }
+  if (override === undefined) return undefined
+  const { files, notes } = findComposeFiles(options)
+  return { files, notes: [`${formatPaths(options, [override])} is left out; name the files with -f`, ...notes] }
 }
 
 export const refuseUntracked = (options: ComposeLoadOptions, path: string): Error =>
@@ -81,16 +91,21 @@ function refuse(options: ComposeLoadOptions, what: string): Error {
 /** Returns the absolute paths of the files that Docker Compose would read. */
 function listFilesOfCompose(options: ComposeLoadOptions, { file, override }: DefaultFiles): readonly string[] {
   if (file === undefined) return []
-  const { workingDir, envFiles } = locateProject([file], options)
+  const listed = listFilesOfVariable(options, file)
+  if (listed.length > 0) return listed
+  return override === undefined ? [file] : [file, override]
+}
+
+/** Returns the absolute paths in `COMPOSE_FILE`, which may also be set in the env files or for the stack. */
+function listFilesOfVariable(options: ComposeLoadOptions, defaultFile: string | undefined): readonly string[] {
+  const { workingDir, envFiles } = locateProject(defaultFile === undefined ? [] : [defaultFile], options)
   const outer = {
     COMPOSE_PROJECT_NAME: options.stack,
     ...options.environment,
     ...toGeneralVariables(options.stackVariables ?? {}),
   }
   const environment = withEnvFiles({ ...options, environment: outer, defaults: new Map() }, workingDir, envFiles)
-  const listed = listComposeFileVariable(environment).map((name) => resolvePath(workingDir, name))
-  if (listed.length > 0) return listed
-  return override === undefined ? [file] : [file, override]
+  return listComposeFileVariable(environment).map((name) => resolvePath(workingDir, name))
 }
 
 /** Refuses the first deployment if Docker Compose would read other files than this one. */

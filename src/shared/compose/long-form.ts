@@ -15,6 +15,7 @@ import type { ComposeFile } from './load.ts'
 import { listed, parseHosts, parsePairs } from './merge.ts'
 import { withLines } from './places.ts'
 import { mergeContainers } from './pre-start.ts'
+import { readLabels } from './rewrites.ts'
 import type { ComposeService, ResourceKind } from './schema.ts'
 import { isRecord } from './shapes.ts'
 import { parseShortPort, parseShortVolume } from './short-syntax.ts'
@@ -33,8 +34,12 @@ function toLongForm(loaded: ComposeFile): Tree {
   const services = Object.fromEntries(
     sortedEntries(tree(whole['services'])).map(([name, written]) => {
       const place = `services.${name}`
-      const service = withVariables(place, tree(written), project.services.get(name) ?? {}, envFiles)
-      return [name, serviceForm(service, place, directory)]
+      const service = project.services.get(name) ?? {}
+      const resolved = withFileEntries(tree(written), service, {
+        environment: (reader) => Object.fromEntries(envFiles.readEnvironment(place, reader)),
+        labels: (reader) => readLabels(loaded, place, reader),
+      })
+      return [name, serviceForm(resolved, place, directory)]
     }),
   )
   const resources = (
@@ -74,16 +79,28 @@ export const formatLongForm = (project: ComposeFile): string =>
 
 const PAYLOAD = ['name', 'file', 'external', 'labels', 'driver', 'driver_opts', 'template_driver']
 
-/** Writes the variables from `env_file` into `environment`, in a service and in steps that have their own files. */
-function withVariables(place: string, written: Tree, service: ComposeService, envFiles: EnvFiles): Tree {
-  if (service.environment === undefined && service.env_file === undefined) return written
-  const readVariables = (reader: ComposeService): Tree => Object.fromEntries(envFiles.readEnvironment(place, reader))
+type Readers = Readonly<Record<'environment' | 'labels', (container: ComposeService) => Tree>>
+
+/**
+ * Writes the entries of `env_file` into `environment`, and those of `label_file` into `labels`: in a service, and in
+ * steps that have their own files.
+ */
+function withFileEntries(written: Tree, service: ComposeService, read: Readers): Tree {
   const steps = listed(written['pre_start']).map((writtenStep, index) => {
-    const step = service.pre_start?.[index]
-    if (step?.env_file === undefined) return writtenStep
-    return { ...tree(writtenStep), environment: readVariables(mergeContainers(service, step)) }
+    const step = service.pre_start?.[index] ?? {}
+    const merged = mergeContainers(service, step)
+    return {
+      ...tree(writtenStep),
+      ...(step.env_file && { environment: read.environment(merged) }),
+      ...(step.label_file && { labels: read.labels(merged) }),
+    }
   })
-  return { ...written, environment: readVariables(service), pre_start: steps }
+  return {
+    ...written,
+    ...((service.environment ?? service.env_file) && { environment: read.environment(service) }),
+    ...(service.label_file && { labels: read.labels(service) }),
+    pre_start: steps,
+  }
 }
 
 const sortedEntries = (value: Tree): readonly (readonly [string, unknown])[] =>
@@ -116,8 +133,8 @@ const KEPT_WHEN_ZERO = [
 
 function isOmitted(key: string, value: unknown): boolean {
   if (value === undefined || value === null) return true
-  // An empty entrypoint replaces that of the image.
-  if (key === 'entrypoint') return false
+  // An empty one replaces that of the image, or of an earlier file.
+  if (key === 'entrypoint' || key === 'command') return false
   if (value === false || value === 0) return !KEPT_WHEN_ZERO.includes(key)
   return value === '' || (Array.isArray(value) && value.length === 0)
 }

@@ -4,6 +4,7 @@ import type { Conversion } from './conversion.ts'
 import { parseEnvFile } from './env-file.ts'
 import { readText } from './files.ts'
 import { applyTriggers } from './jobs.ts'
+import type { ComposeFile } from './load.ts'
 import type { ComposeDeploy, ComposeService } from './schema.ts'
 import { isSame } from './values.ts'
 import { getOrCreate } from './maps.ts'
@@ -100,13 +101,20 @@ const emptyEntrypoint: Rewrite = ({ entrypoint, command }, name, { refuse }) => 
   return { entrypoint: command, command: undefined }
 }
 
-const labelFiles: Rewrite = (service, name, { file }) => {
-  const fromFiles = (service.label_file ?? []).flatMap((path) =>
-    Object.entries(parseEnvFile(readText(file.directory, path, `services.${name}.label_file`), path, file.environment)),
+/** Returns the labels of `label_file`, and over them those of `labels`. @throws invalid-argument `compose-file` */
+export function readLabels(
+  { directory, environment }: ComposeFile,
+  place: string,
+  { label_file: paths = [], labels }: ComposeService,
+): Readonly<Record<string, string>> {
+  const fromFiles = paths.flatMap((path) =>
+    Object.entries(parseEnvFile(readText(directory, path, `${place}.label_file`), path, environment)),
   )
-  if (fromFiles.length === 0) return undefined
-  return { labels: { ...Object.fromEntries(fromFiles), ...service.labels } }
+  return { ...Object.fromEntries(fromFiles), ...labels }
 }
+
+const labelFiles: Rewrite = (service, name, { file }) =>
+  service.label_file && { labels: readLabels(file, `services.${name}`, service) }
 
 /** Nodes report their architecture by the kernel's name. */
 const MACHINES: Readonly<Record<string, string>> = { amd64: 'x86_64', arm64: 'aarch64' }

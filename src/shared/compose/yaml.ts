@@ -33,6 +33,8 @@ export interface YamlOptions {
 
 /** A Compose file needs about ten levels. More would only exhaust the stack. */
 const MAX_NESTING = 100
+/** It must not show the tag, which may be a password. */
+const TAG_PROBLEM = 'a value that starts with ! needs quotes, unless it is !reset or !override'
 
 /**
  * Reads integers as Docker's YAML library does: `0440` is octal, and `1_000` is 1000. An integer that is too large for
@@ -146,6 +148,7 @@ class Reader {
     if (path.length > MAX_NESTING) throw this.#nestingError(node)
     this.#options.size.spend(VALUE_BYTES)
     if (hasTag(node, '!override')) tags?.override.push(path)
+    else if (!this.#options.isRecorded) this.#refuseUnknownTag(node, path)
     if (isSeq(node)) {
       const items = node.items.map((item) => this.#resolve(item)).filter((item) => !hasTag(item, '!reset'))
       return items.map((item, index) => this.#toValue(item, [...path, index], undefined))
@@ -175,9 +178,17 @@ class Reader {
   #refuseMisreading(node: Scalar, written: string): void {
     if (hasInvalidBytes(written)) throw invalidEncoding(`${this.#file}:${this.#lineOf(node)}`)
     if (written.startsWith('\u00A0')) throw this.#errorAt(node, NO_BREAK_SPACE_PROBLEM)
-    // The message must not show the tag, which is likely a password.
     if (written === '' && node.tag?.startsWith('!') === true && !hasTag(node, '!override'))
-      throw this.#errorAt(node, 'a value that starts with ! needs quotes, unless it is !reset or !override')
+      throw this.#errorAt(node, TAG_PROBLEM)
+  }
+
+  /**
+   * With a misspelt `!override`, a list of ports would be added to the one that it should replace. Top-level extensions
+   * may have the tags of other programs.
+   */
+  #refuseUnknownTag(node: unknown, [section]: Path): void {
+    const isUnknown = isNode(node) && /^!(?!reset$)./.test(node.tag ?? '')
+    if (isUnknown && !String(section).startsWith('x-')) throw this.#errorAt(node, TAG_PROBLEM)
   }
 
   /** Returns the pairs that are written in a mapping, without `<<`. */

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { parseEnvFile } from '../../../src/shared/compose/env-file.ts'
+import { parseEnvFile, parseEnvLines } from '../../../src/shared/compose/env-file.ts'
 import { loadComposeFiles } from '../../../src/shared/compose/load.ts'
 import { toStack } from '../../../src/shared/compose/stack.ts'
 import { tree } from '../../../src/shared/compose/values.ts'
@@ -17,6 +17,8 @@ const ROWS: readonly [string, string, string | undefined][] = [
   ['double quotes know escapes', String.raw`A="a\n\"b\" \$HOME"`, 'a\n"b" $HOME'],
   ['a dollar sign that starts no name stays', 'A=$2y$10$$a', '$2y$10$a'],
   ['a quoted value may have several lines', "A='1\n2'\nB=3", '1\n2'],
+  ['a value ends at its closing quote', 'A="a"b\nB=1', 'a'],
+  ['another entry may follow a closing quote', 'B="1" A=$B', '1'],
   ['export and spaces are allowed', '# note\n\n  export A = 1  ', '1'],
   ['a name without a value that the shell lacks is left out', 'A\nHOME', undefined],
 ]
@@ -24,8 +26,12 @@ const ROWS: readonly [string, string, string | undefined][] = [
 for (const [what, text, expected] of ROWS)
   test(`in an env file, ${what}`, () => assert.equal(parseEnvFile(text, 'f', SHELL)['A'], expected))
 
+test('the rest of a password after its closing quote is no variable', () => {
+  assert.deepEqual(parseEnvLines('A="a"hush', 'f'), [{ Name: 'A', Template: 'a', place: 'f:1' }])
+})
+
 test('errors and warnings about an env file name the line, and do not show the value', () => {
-  for (const value of ['"hush', '${hush', "'hush' x"]) {
+  for (const value of ['"hush', '${hush', "'hush' x'"]) {
     assert.throws(
       () => parseEnvFile(`B=1\nA=${value}`, 'f', {}),
       ({ message }: Error) => message.startsWith('f:2: ') && !message.includes('hush'),

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { ReleaseSource } from '../../../../src/shared/api-types/releases.ts'
-import { chooseComposeFiles } from '../../../../src/shared/compose/file-choice.ts'
+import { chooseComposeFiles, chooseWithoutStack } from '../../../../src/shared/compose/file-choice.ts'
 import { findComposeFiles } from '../../../../src/shared/compose/find.ts'
 import { loadComposeFiles, type ComposeLoadOptions } from '../../../../src/shared/compose/load.ts'
 import { toRelease } from '../../../../src/shared/compose/release.ts'
@@ -50,6 +50,20 @@ test('a new stack is offered the files of Docker Compose, or only the first', ()
 test('a new stack is not stopped if Docker Compose would read only one file too', () => {
   const files = { ...withNames(...BOTH), '.env': 'COMPOSE_FILE=./compose.yaml' }
   assert.deepEqual(choose(undefined, toOptions(files)), { files: ['compose.yaml'], notes: [], unusual: [] })
+})
+
+test('without a stack, the COMPOSE_FILE of .env applies, and an override file is only mentioned', () => {
+  const listing = { '.env': 'COMPOSE_FILE=base.yaml:live.yaml' }
+  for (const others of [{}, withNames(...BOTH)])
+    assert.deepEqual(chooseWithoutStack(toOptions({ ...listing, ...others })), {
+      files: ['base.yaml', 'live.yaml'],
+      notes: ['using base.yaml and live.yaml, as COMPOSE_FILE says'],
+    })
+  assert.equal(chooseWithoutStack({ ...toOptions(listing), environment: { COMPOSE_FILE: 'other.yaml' } }), undefined)
+  assert.deepEqual(chooseWithoutStack(toOptions(withNames(...BOTH))), {
+    files: ['compose.yaml'],
+    notes: ['compose.override.yaml is left out; name the files with -f'],
+  })
 })
 
 test("the shell's COMPOSE_FILE names files as the flag does", () => {

@@ -189,7 +189,22 @@ describe('a path with backslashes', () => {
   })
 })
 
-test('a tag with a value is ignored, and !override may have none', () => {
+test('the long form keeps an empty command', () => {
+  assert.deepEqual(print({ 'compose.yaml': web('image: a, command: ""') }, 'services.web.command'), [])
+})
+
+test('the long form has the labels of label_file, below those of the service', () => {
+  const steps = 'pre_start: [{ command: a, label_file: step }]'
+  const files = {
+    'compose.yaml': web(`image: a, label_file: labels, labels: [b=own], ${steps}`),
+    labels: 'a=file\nb=file',
+    step: 'a=step',
+  }
+  assert.deepEqual(print(files, 'services.web.labels'), { a: 'file', b: 'own' })
+  assert.deepEqual(print(files, 'services.web.pre_start.0.labels'), { a: 'step', b: 'own' })
+})
+
+test('a tag in an extension is ignored, and !override may have none', () => {
   const text = 'x-role: !Ref web\nservices:\n  web:\n    user: me\n    hostname: !override\n'
   assert.equal(print({ 'compose.yaml': text }, 'services.web.user'), 'me')
 })
@@ -215,6 +230,8 @@ describe('an error names the line and its cause', () => {
     'a star': [service('    environment:\n      HOSTS: *\n'), /:5: a value that starts with \* needs quotes/],
     'an at sign': [service('    user: @me\n'), /:4: a value that starts with this character needs quotes/],
     'a password like a tag': [service('    environment:\n      A: !hush\n'), /:5: .* ! needs quotes(?!.*hush)/],
+    'a misspelt tag': [service('    ports: !overide [80]\n'), /:4: .* unless it is !reset or !override/],
+    'a password like a tag with a value': [service('    user: !hush hush\n'), /:4: .* ! needs quotes(?!.*hush)/],
     'a backslash in double quotes': [service('    user: "a\\Uhush"\n'), /:4: a backslash .* single quotes(?!.*hush)/],
     'a variable in brackets': [service('    ports: [${PORT}:80]\n'), /:4: in brackets, a value with .* needs quotes/],
     'a merge conflict': [service('<<<<<<< HEAD\n    user: a\n=======\n>>>>>>> b\n'), /:4: a merge conflict of git/],
