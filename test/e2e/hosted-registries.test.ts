@@ -105,6 +105,10 @@ test('Docker Hub: a mistyped name asks for no login, and a used-up quota does no
   const deployment = await fail('essaim stack deploy blog')
   assert.match(deployment, /toomanyrequests: You have reached .*try again later, or log in/)
   assert.doesNotMatch(deployment, /check its name/)
+  const limited = await fail('essaim compose pull')
+  assert.match(limited, /toomanyrequests: .*; try again later/)
+  assert.doesNotMatch(limited, /essaim login/)
+  assert.match(await createProject('typo', `${registry.host}/pubilc/app`).fail('essaim compose pull'), /essaim login/)
 })
 
 test('during an outage, an update to the same tag fails, and Docker still deploys a stack', async () => {

@@ -46,8 +46,8 @@ export const pull: CommandSpec = {
 
     const failures = reply.Images.filter(({ State }) => State === 'failed').map(formatImage)
     if (!reply.IsRecorded) {
-      const advice = 'For a private image, run "essaim login" first. --ignore-pull-failures pulls the other images.'
-      throw failedPrecondition('image-unavailable', [...failures, `Nothing was pulled. ${advice}`].join('\n'))
+      const summary = 'Nothing was pulled. --ignore-pull-failures pulls the other images.'
+      throw failedPrecondition('image-unavailable', [...failures, summary].join('\n'))
     }
     cli.stderr.write(toLines(options['quiet'] === true ? failures : describePull(reply.Images, skipped)))
     return 0
