@@ -51,11 +51,13 @@ export interface RestReply extends Download {
 /** A server that speaks restic's REST protocol, version 2. */
 export interface RestServer extends AsyncDisposable {
   send(request: RestRequest): Promise<RestReply>
+  /** Returns true if the server's status 404 may stand for any error, as far as its responses so far tell. */
+  hidesErrors(): boolean
   /** Returns the server's log message about its last failure, or ''. */
   explain(): Promise<string>
   /**
-   * Returns why a file that has got the status 404 cannot be read, or undefined if it really is missing. The method is
-   * undefined if the server uses that status only for missing files.
+   * Returns why a file that has got the status 404 cannot be read, or undefined if it really is missing. Without
+   * this method, a listing by the server decides.
    */
   explainNotFound?(path: string): Promise<string | undefined>
   /** Creates what holds all repositories, if it is missing. Undefined if the first upload does that. */

@@ -4,10 +4,12 @@
  * All targets are accessed through restic's REST protocol. A REST server is used directly. S3, SFTP and directories go
  * through `rclone serve restic`.
  */
+import { basename, dirname } from 'node:path'
 import { Readable } from 'node:stream'
 import * as z from 'zod/mini'
 import type { BackupTarget } from '../../../../proto/gen/objects.ts'
 import { messageOf, unavailable } from '../../../shared/base/errors.ts'
+import { SerialQueue } from '../../../shared/base/lifecycle.ts'
 import { readAtMost } from '../../../shared/base/streams.ts'
 import { parseTargetAddress } from './address.ts'
 import type { Download, RestReply, RestRequest, RestServer, StoredFile, Target } from './contract.ts'
@@ -39,27 +41,28 @@ export async function openTarget(settings: BackupTarget): Promise<Target> {
 class RestTarget implements Target {
   readonly #server: RestServer
   readonly #url: string
-  /**
-   * The HTTP statuses that mean a missing directory. rest-server responds with 404. rclone responds with an empty list,
-   * and uses 404 for errors.
-   */
-  readonly #missingDirectory: readonly number[]
+  readonly #isRestServer: boolean
+  /** A worker can ask for many missing files concurrently, and each needs a listing. */
+  readonly #lookups = new SerialQueue()
 
   constructor(server: RestServer, url: string, isRestServer: boolean) {
     this.#server = server
     this.#url = url
-    this.#missingDirectory = isRestServer ? [404] : []
+    this.#isRestServer = isRestServer
   }
 
   async createDirectories(repository: string): Promise<void> {
     await this.#server.createRoot?.()
     // Skip this for rclone, which creates directories on demand. That saves 260 requests.
-    if (this.#missingDirectory.length > 0) await this.#command({ method: 'POST', path: `${repository}/?create=true` })
+    if (this.#isRestServer) await this.#command({ method: 'POST', path: `${repository}/?create=true` })
   }
 
   async list(directory: string): Promise<readonly StoredFile[]> {
     const request = { method: 'GET', path: `${directory}/`, headers: { accept: REST_V2 } } as const
-    const reply = await this.#send(request, this.#missingDirectory)
+    const reply = await this.#send(request, [404])
+    // For a missing directory, rest-server responds with 404, and rclone with an empty list.
+    if (reply === undefined && this.#server.hidesErrors())
+      throw this.#failure(request, (await this.#server.explain()) || 'the server cannot list the files; see its log')
     if (reply === undefined) return []
     try {
       return LISTING.parse(JSON.parse((await readAtMost(reply.body, LISTING_BYTES)).toString())) ?? []
@@ -111,10 +114,16 @@ class RestTarget implements Target {
   /** Sends a request about a file. Returns undefined only if the file is known to be missing. */
   async #sendUnlessMissing(request: RestRequest): Promise<RestReply | undefined> {
     const reply = await this.#send(request, [404])
-    if (reply !== undefined) return reply
-    const reason = await this.#server.explainNotFound?.(request.path).catch(messageOf)
+    if (reply !== undefined || !this.#server.hidesErrors()) return reply
+    const reason = await this.#lookups.run(() => this.#explainNotFound(request.path))
     if (reason !== undefined) throw this.#failure(request, reason)
     return undefined
+  }
+
+  async #explainNotFound(path: string): Promise<string | undefined> {
+    if (this.#server.explainNotFound) return await this.#server.explainNotFound(path).catch(messageOf)
+    const isListed = (await this.list(dirname(path))).some(({ name }) => name === basename(path))
+    return isListed ? 'the file exists, but the server responds with status 404; see its log' : undefined
   }
 
   /** Sends a request. Returns undefined if the response status is in `absent`. */

@@ -22,7 +22,6 @@ import {
   systemErrorCode,
   unavailable,
 } from '../../../shared/base/errors.ts'
-import { SerialQueue } from '../../../shared/base/lifecycle.ts'
 import { runProgram, type ProgramResult } from '../../../shared/base/program.ts'
 import {
   asUser,
@@ -85,11 +84,10 @@ export async function startRclone(address: TargetAddress, target: BackupTarget):
   // Session errors can be ignored here, because each request receives them too.
   session.on('error', () => undefined)
   const inRoot = (path: string): string => (root.endsWith(':') ? root + path : `${root}/${path}`)
-  // A worker can ask for many missing files concurrently, and each starts another rclone.
-  const lookups = new SerialQueue()
   return {
     send: (request) => send(session, request),
-    explainNotFound: (path) => lookups.run(() => explainNotFound(sandbox, inRoot(toStoredPath(path)))),
+    hidesErrors: () => true,
+    explainNotFound: (path) => explainNotFound(sandbox, inRoot(toStoredPath(path))),
     async explain() {
       await delay(LOG_DELAY_MS)
       // For a failed listing, the server logs only Go pointer values. Run `rclone lsf` to get the real reason.

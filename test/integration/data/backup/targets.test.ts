@@ -8,7 +8,7 @@ import { createServer, request } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { after, test } from 'node:test'
+import { after, test, type TestContext } from 'node:test'
 import { derivePassword } from '../../../../src/data/backup/keys.ts'
 import { toTarget } from '../../../../src/data/backup/settings.ts'
 import {
@@ -107,22 +107,69 @@ test('an interrupted creation of a repository is repeated, but one with backups 
   assert.equal(globSync(`${url}/volume-a/keys/*`).length, 1)
 })
 
-test('a repository keeps its key when a REST server responds with "not found" for a moment', async () => {
-  using server = await serveTarget('restic', newDirectory())
-  let hidden = 0
-  await using proxy = createServer((asked, response) => {
-    const { method, url: path, headers } = asked
-    if (hidden-- > 0) response.writeHead(404).end()
-    else
-      asked.pipe(
-        request({ host: '127.0.0.1', port: server.port, method, path, headers }, (reply) =>
-          reply.pipe(response.writeHead(reply.statusCode ?? 500, reply.headers)),
-        ),
-      )
+/**
+ * Starts rclone's REST server behind a proxy, and returns the target. A refused request gets the path of a file that
+ * does not exist, because rclone 1.60 responds to a failed read or listing exactly as it does to that.
+ */
+async function serveBehindProxy(
+  t: TestContext,
+  isRefused: (path: string) => boolean,
+  removedHeaders: readonly string[],
+) {
+  const server = await serveTarget('restic', newDirectory())
+  const proxy = createServer((asked, response) => {
+    const { method, url = '', headers } = asked
+    const path = isRefused(url) ? '/missing' : url
+    asked.pipe(
+      request({ host: '127.0.0.1', port: server.port, method, path, headers }, (reply) => {
+        const kept = Object.entries(reply.headers).filter(([name]) => !removedHeaders.includes(name))
+        reply.pipe(response.writeHead(reply.statusCode ?? 500, Object.fromEntries(kept)))
+      }),
+    )
   }).listen(0, '127.0.0.1')
+  t.after(() => {
+    server[Symbol.dispose]()
+    proxy.close()
+  })
   await once(proxy, 'listening')
-  const url = `rest:http://127.0.0.1:${(proxy.address() as AddressInfo).port}/shop`
-  await using session = await openSession({ url, user: 'shop', password: 'sesame' }, root)
+  return {
+    url: `rest:http://127.0.0.1:${(proxy.address() as AddressInfo).port}/shop`,
+    user: 'shop',
+    password: 'sesame',
+  }
+}
+
+for (const [which, removedHeaders] of [
+  ['rclone', []],
+  ['rclone behind a proxy that replaces its name', ['server']],
+] as const)
+  test(`the REST server of ${which} cannot make a file or a listing that it fails to read look absent`, async (t) => {
+    let refused = /^$/
+    const settings = await serveBehindProxy(t, (path) => refused.test(path), removedHeaders)
+    await using session = await openSession(settings, root)
+    const { target } = session
+    assert.equal(await session.exists('volume-a'), false)
+    await session.prepare('volume-a')
+    const [key] = await target.list('volume-a/keys')
+    assert.equal(await target.read('volume-a/keys/other'), undefined)
+
+    refused = /[^/]$/
+    const unreadable = { code: 'backup-target', message: /the file exists, but/ }
+    await assert.rejects(session.exists('volume-a'), unreadable)
+    await assert.rejects(target.read(`volume-a/keys/${key?.name}`), unreadable)
+    await assert.rejects(target.remove(`volume-a/keys/${key?.name}`), unreadable)
+
+    refused = /./
+    await using later = await openSession(settings, root)
+    await assert.rejects(later.target.list('volume-a/snapshots'), /cannot list the files/)
+    await assert.rejects(later.exists('volume-a'), /cannot list the files/)
+  })
+
+test('a repository keeps its key when a REST server responds with "not found" for a moment', async (t) => {
+  let hidden = 0
+  // Without these headers, the server passes for rest-server.
+  const settings = await serveBehindProxy(t, () => hidden-- > 0, ['server', 'accept-ranges'])
+  await using session = await openSession(settings, root)
   await session.prepare('volume-a')
   const keys = await session.target.list('volume-a/keys')
   // The file `config` and the list of snapshots.
