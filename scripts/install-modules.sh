@@ -24,8 +24,8 @@ if [ ! -x $node ] || [ ! -e $stamp ] || ! cmp -s package-lock.json $stamp; then
   if $node --version 2>&1 | grep -q libatomic; then
     [ "$(id -u)" = 0 ] && command -v apt-get >/dev/null ||
       { echo 'Node.js needs the library libatomic: install the package libatomic1 or libatomic' >&2; exit 1; }
-    apt-get update -qq || true
-    DEBIAN_FRONTEND=noninteractive apt-get install -y -qq libatomic1 >/dev/null
+    scripts/apt-get.sh update || true
+    scripts/apt-get.sh install -y libatomic1
   fi
   ln -sf ../node/bin/node node_modules/.bin/node
   cp package-lock.json $stamp

@@ -16,7 +16,7 @@ RUN apt-get update -qq && \
 RUN npm install --global --loglevel error npm@10
 WORKDIR /source
 COPY package.json package-lock.json ./
-COPY scripts/install-modules.sh scripts/
+COPY scripts/apt-get.sh scripts/install-modules.sh scripts/
 RUN scripts/install-modules.sh
 
 # /opt/client is the essaim command for the laptop. A Mac needs another Node.js than the nodes: this names its npm package.

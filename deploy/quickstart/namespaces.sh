@@ -8,9 +8,9 @@ install_packages() {
   missing=$(deploy/package/missing-packages.sh busybox-static curl)
   [ -n "$missing" ] || return 0
   step "installing $missing"
-  apt-get update -qq || true
+  scripts/apt-get.sh update || true
   # shellcheck disable=SC2086
-  DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends $missing >/dev/null
+  scripts/apt-get.sh install -y --no-install-recommends $missing
 }
 
 build() {

@@ -34,22 +34,31 @@ function createSystem(t: TestContext, repository: string) {
   const options = `Dir "${root}"; APT::Sandbox::User "root"; DPkg::Options { "--root=${root}"; "--log=/dev/null"; };`
   writeFileSync(join(root, 'apt.conf'), options)
   const env = { APT_CONFIG: join(root, 'apt.conf') }
-  return { root, install: () => runCommand('sh', ['-ec', `cd ${root}\n${INSTALL_DEPENDENCIES}`], { env }) }
+  return { root, install: (script: string) => runCommand('sh', ['-ec', `cd ${root}\n${script}`], { env }) }
 }
 
-for (const lock of ['var/lib/apt/lists/lock', 'var/cache/apt/archives/lock', 'var/lib/dpkg/lock-frontend'])
-  test(`an installation waits while another program holds ${lock}`, async (t) => {
-    const { root, install } = createSystem(t, 'repository')
-    const hold =
-      'import fcntl, sys, time; f = open(sys.argv[1], "w"); fcntl.lockf(f, fcntl.LOCK_EX); print(flush=True); time.sleep(4)'
-    await once(spawn('python3', ['-c', hold, join(root, lock)]).stdout, 'data')
-    const { status, stderr } = await install()
-    assert.equal(status, 0, stderr)
-    assert.ok(existsSync(join(root, 'needed-is-installed')))
-  })
+const APT_GET = join(import.meta.dirname, '../../../scripts/apt-get.sh')
+const INSTALLERS = {
+  'an installation': INSTALL_DEPENDENCIES,
+  "the checkout's apt-get.sh": `${APT_GET} update || true; ${APT_GET} install -y needed`,
+}
+const LOCKS = ['var/lib/apt/lists/lock', 'var/cache/apt/archives/lock', 'var/lib/dpkg/lock-frontend']
 
-test('an installation that fails for lack of lists shows why their update has failed', async (t) => {
-  const { status, stderr } = await createSystem(t, 'unreachable').install()
-  assert.equal(status, 100)
-  assert.match(stderr, /Failed to fetch copy:.*unreachable/)
-})
+for (const [installer, script] of Object.entries(INSTALLERS)) {
+  for (const lock of LOCKS)
+    test(`${installer} waits while another program holds ${lock}`, async (t) => {
+      const { root, install } = createSystem(t, 'repository')
+      const hold =
+        'import fcntl, sys, time; f = open(sys.argv[1], "w"); fcntl.lockf(f, fcntl.LOCK_EX); print(flush=True); time.sleep(4)'
+      await once(spawn('python3', ['-c', hold, join(root, lock)]).stdout, 'data')
+      const { status, stderr } = await install(script)
+      assert.equal(status, 0, stderr)
+      assert.ok(existsSync(join(root, 'needed-is-installed')))
+    })
+
+  test(`${installer} that fails for lack of lists shows why their update has failed`, async (t) => {
+    const { status, stderr } = await createSystem(t, 'unreachable').install(script)
+    assert.equal(status, 100)
+    assert.match(stderr, /Failed to fetch copy:.*unreachable/)
+  })
+}
