@@ -1,10 +1,13 @@
-/** Upgrades and restores of a real PostgreSQL, in images that are laid out as other popular ones. */
+/** Upgrades and restores of real databases, in images that are laid out as other popular ones. */
 import assert from 'node:assert/strict'
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before } from 'node:test'
+import { loadImages } from '../apps/images.ts'
+import { inTask } from '../kit/backup-cluster.ts'
 import { TestCluster } from '../kit/cluster.ts'
-import { BITNAMI, HARDENED, IMMICH, SUPABASE, withTimescale } from '../kit/database-layouts.ts'
+import { BITNAMI, HARDENED, IMMICH, POSTGIS, SUPABASE, withTimescale } from '../kit/database-layouts.ts'
+import { LINUXSERVER_MARIADB, REDIS_8 } from '../kit/database-layouts.ts'
 import { DATA, GuardedStack, loadBothVersions, NEXT_VERSION, type GuardedFile } from '../kit/guarded-stack.ts'
 import { createScenario } from '../kit/replicated.ts'
 import { tryEssaim } from '../kit/volumes.ts'
@@ -17,6 +20,8 @@ const start = (name: string, file: Partial<GuardedFile>) => new GuardedStack(clu
 before(async () => {
   cluster = await TestCluster.start({ name: 'pgimages', hosts: ['m1'] })
   await Promise.all([cluster.formSwarm(['m1']), loadBothVersions(cluster)])
+  await loadImages(cluster.hosts, 'redis', 'mariadb')
+  await essaim('backup', 'enable', '--to', join(cluster.host('m1').host.stateDir, 'backups'))
 })
 after(() => cluster[Symbol.asyncDispose]())
 
@@ -52,26 +57,76 @@ scenario('a hardened image is upgraded without tar and grep, but not to another 
   assert.equal(await stack.database.query('show work_mem'), '7MB')
 })
 
-scenario("Supabase's dump is restored after its first start, whether its check fails or passes meanwhile", async () => {
-  const directory = join(cluster.host('m1').host.stateDir, 'supabase')
+scenario("PostGIS's template database and a user's rows in its table are upgraded", async () => {
+  await using stack = await start('postgis', { dockerfile: POSTGIS })
+  await stack.database.query('insert into spatial_ref_sys values (990000)')
+  await stack.change(NEXT_VERSION, UPGRADE)
+  assert.equal(await stack.check(), '17')
+  assert.equal(await stack.database.query('select sum(srid) from spatial_ref_sys'), String(4326 + 990_000))
+  const isTemplate = "select datistemplate from pg_database where datname = 'template_postgis'"
+  assert.equal(await stack.database.query(isTemplate), 't')
+})
+
+/** Writes a project whose service `db` is built from the Dockerfile. Returns the arguments that deploy it. */
+function writeProject(stack: string, dockerfile: string, db: object): readonly string[] {
+  const directory = join(cluster.host('m1').host.stateDir, stack)
   mkdirSync(join(directory, 'db'), { recursive: true })
-  writeFileSync(join(directory, 'db/Dockerfile'), `FROM postgres:15${SUPABASE}`)
+  writeFileSync(join(directory, 'db/Dockerfile'), dockerfile)
+  const file = join(directory, 'compose.yaml')
+  writeFileSync(file, JSON.stringify({ services: { db: { build: 'db', ...db } }, volumes: { data: {}, other: {} } }))
+  return ['stack', 'deploy', '--resolve-image=never', '-c', file, stack]
+}
+
+const QUICK = { deploy: { update_config: { monitor: '1s' } } }
+
+scenario(
+  "Redis 8 keeps the keys in the volume that only its predecessor's image declared, and is backed up",
+  async () => {
+    const m1 = cluster.host('m1')
+    const ask = (command: string) => inTask(m1, 'kv_db', `redis-cli -e ${command}`)
+    const deploy = (image: string) => essaim(...writeProject('kv', REDIS_8, { ...QUICK, build: undefined, image }))
+    await deploy('redis:7')
+    await ask('set note kept')
+    await essaim('build', '--tag', 'redis:8', join(m1.host.stateDir, 'kv/db'))
+    await deploy('redis:8')
+    assert.equal(await ask('get note'), 'kept')
+
+    const volume = await m1.docker('volume', 'ls', '--quiet', '--filter', 'name=kv_db')
+    await ask('set note saved')
+    await essaim('backup', 'now', volume)
+    await ask('flushall')
+    await essaim('backup', 'restore', volume)
+    assert.equal(await ask('get note'), 'saved')
+  },
+)
+
+scenario("linuxserver.io's MariaDB is recognised behind its supervisor, and guarded", async () => {
+  const write = (source: string) =>
+    writeProject('lsio', LINUXSERVER_MARIADB, {
+      ...QUICK,
+      volumes: [`${source}:/config`],
+      healthcheck: { test: 'mariadb-admin ping', start_period: '5m', start_interval: '1s' },
+    })
+  await essaim(...write('data'))
+  await essaim('backup', 'now', 'lsio_data')
+  assert.match(await essaim('backup', 'test', 'lsio_data'), /passed: the service started on the restored/)
+  const { status, stdout, stderr } = await tryEssaim(cluster.host('m1'), ...write('other'))
+  assert.notEqual(status, 0)
+  assert.match(stdout + stderr, /would start without its data in lsio_data/)
+})
+
+scenario("Supabase's dump is restored after its first start, whether its check fails or passes meanwhile", async () => {
   const labels = {
     'essaim.backup.dump': 'pg_dump -U postgres',
     // The first server has no TCP port.
     'essaim.backup.restore': 'psql -U postgres -h localhost -v ON_ERROR_STOP=1',
   }
   const db = {
-    build: 'db',
     environment: { POSTGRES_PASSWORD: 'secret' },
     volumes: [`data:${DATA}`],
     deploy: { labels },
   }
-  const deploy = (service: object) => {
-    const file = join(directory, 'compose.yaml')
-    writeFileSync(file, JSON.stringify({ services: { db: service }, volumes: { data: {} } }))
-    return essaim('stack', 'deploy', '--resolve-image=never', '-c', file, 'supabase')
-  }
+  const deploy = (service: object) => essaim(...writeProject('supabase', `FROM postgres:15${SUPABASE}`, service))
   const query = async (sql: string) => {
     const m1 = cluster.host('m1')
     const container = await m1.docker('ps', '--quiet', '--filter', 'label=com.docker.swarm.service.name=supabase_db')
@@ -79,7 +134,6 @@ scenario("Supabase's dump is restored after its first start, whether its check f
   }
   await deploy(db)
   await query("create table notes as select 'kept'")
-  await essaim('backup', 'enable', '--to', join(directory, 'backups'))
   await essaim('backup', 'now', 'supabase_data')
   await query('delete from notes')
   await essaim('backup', 'restore', 'supabase_data')

@@ -173,7 +173,8 @@ skip_preamble() {
   done
   cat
 }
-# The option is what timescaledb_pre_restore() sets. It has no effect without that extension.
+# timescaledb_pre_restore() sets this option, and stops the workers, of which this server has none. The option has no
+# effect without that extension. Source: timescale/timescaledb, sql/restoring.sql.
 { pg_dumpall --port $old --clean $scope 2>$shared/dump.log && touch $shared/dumped; } |
   skip_preamble | (PGOPTIONS="$PGOPTIONS -c timescaledb.restoring=on" && sql --port $new --dbname postgres) >/dev/null
 [ -e $shared/dumped ] || fail "$(cat $shared/dump.log)"

@@ -108,6 +108,7 @@ export const DATABASES: readonly Database[] = [
     directories: ['/var/lib/clickhouse'],
     files: ['metadata/system.sql'],
   },
+  // Source: microsoft/mssql-docker, linux/; Microsoft's "Configure SQL Server settings with environment variables".
   {
     kind: 'mssql',
     title: 'SQL Server',

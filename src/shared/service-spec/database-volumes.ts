@@ -9,7 +9,10 @@ import type { ContainerCommand, DatabaseServer } from './databases.ts'
 
 /** Without a directory in its settings, etcd derives one from its name and working directory. A task gets this one. */
 export const ETCD_DIRECTORY = '/default.etcd'
-/** SQL Server keeps its keys and system databases here, even if a variable names another directory. */
+/**
+ * SQL Server keeps its keys and settings here. `MSSQL_DATA_DIR` is only for new databases. Source: Microsoft's
+ * "Configure SQL Server settings with environment variables".
+ */
 const MSSQL_DIRECTORY = '/var/opt/mssql'
 const BITNAMI_IMAGE = /(^|\/)bitnami\w*\//
 /** A script may replace the directory, which fails for a mount point. */

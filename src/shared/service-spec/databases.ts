@@ -45,6 +45,8 @@ const ENTRYPOINT = /^\S{0,200}entrypoint\S{0,50} (?=[^-])/
 const ONLY_OPTIONS = /^(\S{0,200}entrypoint\S{0,50}( |$))?($|-|\S+\.conf( |$))/
 /** With these options, a server only prints something. */
 const INQUIRY = / (-V|--version|--help)(\W|$)/
+/** It starts the server through a variable, so only its path tells which. Users pass it their options. */
+const BITNAMI_SCRIPT = /\/opt\/bitnami\/scripts\/([\w-]{1,50})\/run\.sh/
 /** Scripts may call each other. Deeper ones are not read. */
 const MAX_SCRIPT_DEPTH = 2
 /** Users and images choose these texts, so only their beginnings are read. */
@@ -60,10 +62,12 @@ export function findDatabaseServer(launch: ContainerCommand): DatabaseServer | u
   const script = /entrypoint/.test(program) && program !== launch.imageCommand?.[0] && launch.readScript?.(program)
   const isOwnScript = typeof script === 'string' && !/^[^#\n]{0,200}(entrypoint|\$\{?@)/im.test(script)
   const isDefault = ONLY_OPTIONS.test(given) && !isOwnScript
-  const commands = listCommands(isDefault ? `${launch.imageCommand?.join(' ') ?? ''}\n${given}` : given, launch)
+  const whole = isDefault ? `${launch.imageCommand?.join(' ') ?? ''}\n${given}` : given
+  const commands = listCommands(whole, launch)
+  const product = BITNAMI_SCRIPT.exec(whole)?.[1] ?? (isDefault ? repositoryOf(launch.image) : '')
   const database =
     DATABASES.find(({ server }) => commands.some((command) => server.test(command))) ??
-    DATABASES.find(({ image }) => isDefault && image.test(repositoryOf(launch.image)))
+    DATABASES.find(({ image }) => image.test(product))
   return database && toServer(database, launch, [given, ...commands.filter((each) => database.server.test(each))])
 }
 

@@ -58,6 +58,24 @@ const SERVERS: readonly (readonly [string, Partial<ContainerCommand>, string, st
     'redis',
     '/data',
   ],
+  [
+    "an image that is built on Bitnami's",
+    { imageCommand: ['entrypoint.sh', 'run.sh'].map((name) => `/opt/bitnami/scripts/postgresql/${name}`) },
+    'postgres',
+    DEFAULT,
+  ],
+  [
+    "options for Bitnami's script",
+    { image: 'bitnami/redis', args: ['/opt/bitnami/scripts/redis/run.sh', '--maxmemory', '100mb'] },
+    'redis',
+    '/data',
+  ],
+  [
+    'the launcher of SQL Server',
+    { image: 'mcr.microsoft.com/mssql/server', imageCommand: ['/opt/mssql/bin/launch_sqlservr.sh', 'sqlservr'] },
+    'mssql',
+    '/var/opt/mssql/data',
+  ],
   ['a configuration file', { image: 'valkey/valkey', args: ['/etc/valkey.conf'] }, 'redis', '/data'],
 ]
 
@@ -72,6 +90,7 @@ const OTHERS: readonly (readonly [string, Partial<ContainerCommand>])[] = [
   ['a loop of dumps', { image: 'postgres', command: ['sh', '-c', 'while :; do gosu postgres pg_dumpall; done'] }],
   ['a backup script', { image: 'postgres', command: ['/backup.sh', 'postgres'] }],
   ['a backup script called entrypoint', { image: 'postgres', imageCommand: OFFICIAL, command: ['/entrypoint.sh'] }],
+  ["Bitnami's sentinel", { imageCommand: ['/opt/bitnami/scripts/redis-sentinel/run.sh'] }],
   ['a script that calls itself', { command: ['/loop.sh'] }],
   ['a message about the server', { args: ['sh', '-c', 'echo "waiting (postgres is not ready)"; sleep 9'] }],
   ['a reload', { image: 'postgres', args: ['pg_ctl', 'reload'] }],

@@ -2,6 +2,7 @@
 import type { Service, ServiceSpec } from '../../../../../proto/gen/objects.ts'
 import { DATA_LABEL } from '../../../../shared/api-types/slot-volumes.ts'
 import { listUnusedVolumes } from '../../../../shared/service-spec/database-volumes.ts'
+import { findServiceDatabase } from '../../../../shared/service-spec/databases.ts'
 import { classifyPaths, listLabelledPaths, listSlotPaths } from '../../../../shared/service-spec/slot-volumes.ts'
 import type { AnonymousPaths } from '../../../../shared/service-spec/slot-volumes.ts'
 import { listStartedTasks } from '../../../control/lost-databases.ts'
@@ -49,5 +50,9 @@ export function correctVolumes(
 /** Returns the paths of the slot volumes of `current` that the database server of `next` still needs. */
 export function listKeptDatabaseVolumes(current: ServiceSpec | undefined, next: ServiceSpec): readonly string[] {
   const kept = listSlotPaths(current)
-  return kept.length === 0 ? [] : listDatabaseVolumes(next.task, [], kept).filter((path) => kept.includes(path))
+  if (kept.length === 0) return []
+  const server = findServiceDatabase(next.task)
+  // Such a server gets no new volume, but keeps one that its image no longer declares, as that of Redis 8.6.
+  const needed = server?.database.mayHaveNoFiles ? server.directories : listDatabaseVolumes(next.task, [], kept)
+  return needed.filter((path) => kept.includes(path))
 }
