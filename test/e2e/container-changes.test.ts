@@ -1,7 +1,7 @@
 /** Changes of plain containers reach DNS and the disk. The node's disk loses unsynced data in a power cut. */
 import assert from 'node:assert/strict'
 import { writeFileSync } from 'node:fs'
-import { join } from 'node:path'
+import { basename, join } from 'node:path'
 import { after, before, test } from 'node:test'
 import type { ContainerInspect } from '../../src/shared/api-types/containers.ts'
 import { Disk } from '../chaos/disk.ts'
@@ -77,18 +77,40 @@ test('system check starts a container and leaves nothing behind, or says why it 
   assert.equal(await m1.docker('ps', '--all', '--quiet'), '')
 })
 
+const checkSystem = (): Promise<string> =>
+  m1.host.run(['sh', '-c', `${PRODUCT}/bin/essaim --host unix://${m1.socket} system check; echo "status $?"`])
+
+/** Runs a line of shell before each start of the host's program. */
+async function wrapProgram(path: string, line: string): Promise<AsyncDisposable> {
+  const fake = join(m1.host.stateDir, basename(path))
+  // The sandbox has only /usr.
+  const real = `/usr/local/games/${basename(path)}`
+  writeFileSync(fake, `#!/bin/sh\n${line}\nexec ${real} "$@"\n`, { mode: 0o755 })
+  const script = 'mountpoint -q ${2%/*} || mount -t tmpfs none ${2%/*}; cp $1 $2; mount --bind $0 $1'
+  await m1.host.run(['sh', '-ec', script, fake, path, real])
+  return { [Symbol.asyncDispose]: async () => void (await m1.host.run(['umount', '--lazy', path])) }
+}
+
+/** Returns the files, mounts and processes of the checks. */
+function findLeftovers(): Promise<string> {
+  const script =
+    'ls $0/probes; grep /try/ /proc/mounts; losetup --all | grep $0; ls -l /proc/[0-9]*/root | grep /try/; true'
+  return m1.host.run(['sh', '-c', `exec 2>/dev/null; ${script}`, m1.dataRoot])
+}
+
 test("system check finds a host's program that has a version, but fails at its job", async () => {
-  const check = () =>
-    m1.host.run(['sh', '-c', `${PRODUCT}/bin/essaim --host unix://${m1.socket} system check; echo "status $?"`])
-  const sound = await check()
-  for (const job of ['copy', 'backup', 'layers', 'checkout']) assert.match(sound, new RegExp(`test ${job}.*has run`))
-  const script = `printf '#!/bin/sh\\n[ "$1" = --version ] || { echo broken >&2; exit 23; }' >$0; chmod 755 $0`
-  const fake = `${m1.host.stateDir}/rsync`
-  await m1.host.run(['sh', '-c', `${script}; mount --bind $0 /usr/bin/rsync`, fake])
-  const broken = await check()
-  await m1.host.run(['umount', '/usr/bin/rsync'])
-  assert.match(broken, /MISSING.*test copy.*rsync failed: broken[^]*status 1/)
-  assert.equal(await m1.host.run(['ls', `${m1.dataRoot}/probes`]), '')
+  const sound = await checkSystem()
+  for (const job of ['copy', 'backup', 'layers', 'checkout', 'request', 'replica'])
+    assert.match(sound, new RegExp(`test ${job}.*has run`))
+  const failAt = (word: string): string => `case "$*" in *${word}*) echo '[ALERT] : broken' >&2; exit 23; esac`
+  await using _rsync = await wrapProgram('/usr/bin/rsync', `[ "$1" = --version ] || ${failAt('-')}`)
+  await using _haproxy = await wrapProgram('/usr/sbin/haproxy', failAt('.cfg'))
+  await using _btrfs = await wrapProgram('/usr/bin/btrfs', failAt('receive'))
+  const broken = await checkSystem()
+  assert.match(broken, /MISSING.*test copy.*rsync failed: .*broken[^]*status 1/)
+  assert.match(broken, /test request.*HAProxy does not start: broken/)
+  assert.match(broken, /test replica.*btrfs failed: .*broken/)
+  await eventually('the checks to leave nothing', async () => (await findLeftovers()) === '')
 })
 
 test('a commit succeeds if its container ends meanwhile', async () => {

@@ -15,6 +15,8 @@ const JOBS: Readonly<Record<ProgramJob['Name'], Pick<Finding, 'name' | 'purpose'
   backup: { name: 'test backup', purpose: 'backups and restores with restic and rclone', verdict: 'unfit' },
   decompression: { name: 'test layers', purpose: 'layers compressed with xz, zstd or bzip2', verdict: 'limited' },
   checkout: { name: 'test checkout', purpose: 'stacks and builds from git', verdict: 'limited' },
+  proxy: { name: 'test request', purpose: 'the HTTP ingress, with HAProxy', verdict: 'limited' },
+  replication: { name: 'test replica', purpose: 'replicated volumes, with btrfs send and receive', verdict: 'limited' },
 }
 const CHANGE_VERSION = "if the system was upgraded, upgrade Essaim too, or return to the program's earlier version"
 

@@ -10,19 +10,30 @@ import { text } from 'node:stream/consumers'
 import { BackupTarget } from '../../../proto/gen/objects.ts'
 import { TargetSession } from '../../data/backup/session.ts'
 import type { Workspace } from '../../data/backup/workspace.ts'
+import { ReplicationTrial } from '../../data/replication/trial.ts'
 import { withGit } from '../../engine/build/git-sandbox.ts'
+import { mountMemory } from '../../engine/files/volumes.ts'
+import { ProxyTrial } from '../../ingress/haproxy/trial.ts'
+import { detachMount } from '../../runtime/container/index.ts'
 import { decompress } from '../../runtime/layers/compression.ts'
+import { deleteTree } from '../../runtime/tree/index.ts'
 import { copyDirectory, receiveDirectory, sendDirectory } from '../../runtime/volume/index.ts'
 import type { ProgramJob } from '../../shared/api-types/routes/maintenance.ts'
 import { failedPrecondition, hasCode, messageOf } from '../../shared/base/errors.ts'
 import { allOrNone, untilAborted } from '../../shared/base/lifecycle.ts'
+import type { Basics } from '../node-part.ts'
 
-interface Scene {
+export interface JobNeeds extends Pick<Basics, 'clock' | 'logger'> {
+  readonly workspace: Workspace
+  /** Holds the mounts and the record of processes, which would outlast a crash. */
+  readonly trialRoot: string
+}
+
+interface Scene extends JobNeeds {
   /** Holds `FILE`. */
   readonly source: string
   /** Returns a new empty directory. */
   createDirectory(): Promise<string>
-  readonly workspace: Workspace
   readonly signal: AbortSignal
 }
 
@@ -43,16 +54,22 @@ const JOBS: Readonly<Record<ProgramJob['Name'], (scene: Scene) => Promise<void>>
   backup: backUpAndRestore,
   decompression: decompressLayers,
   checkout: checkOut,
+  proxy: passRequest,
+  replication: replicateVolume,
 }
 
-/** Leaves out the jobs whose programs are not installed. @throws the system's error if no directory can be created */
-export async function runProgramJobs(workspace: Workspace): Promise<ProgramJob[]> {
+/**
+ * Leaves out the jobs whose programs are not installed. Calls must not overlap.
+ * @throws the system's error if no directory can be created
+ */
+export async function runProgramJobs(needs: JobNeeds): Promise<ProgramJob[]> {
   await using directories = new AsyncDisposableStack()
-  const createDirectory = async () => directories.use(await workspace.createDirectory()).path
+  directories.defer(() => removeTrials(needs))
+  const createDirectory = async () => directories.use(await needs.workspace.createDirectory()).path
   const source = await createDirectory()
   await mkdir(join(source, FILE, '..'))
   await writeFile(join(source, FILE), CONTENT)
-  const scene = { source, createDirectory, workspace, signal: AbortSignal.timeout(TIMEOUT_MS) }
+  const scene = { ...needs, source, createDirectory, signal: AbortSignal.timeout(TIMEOUT_MS) }
   const results = (Object.keys(JOBS) as ProgramJob['Name'][]).map((Name) =>
     JOBS[Name](scene).then(
       () => [{ Name }],
@@ -62,7 +79,18 @@ export async function runProgramJobs(workspace: Workspace): Promise<ProgramJob[]
   return (await Promise.all(results)).flat()
 }
 
-const isMissing = (error: unknown): boolean => hasCode(error, 'program-missing') || hasCode(error, 'git-missing')
+/** Removes `trialRoot`, with whatever an interrupted job has left there. */
+export async function removeTrials(needs: JobNeeds): Promise<void> {
+  await Promise.all([toProxyTrial(needs).remove(), toReplicationTrial(needs).remove()])
+  await deleteTree(needs.trialRoot)
+}
+
+const toProxyTrial = ({ clock, logger, trialRoot }: JobNeeds): ProxyTrial =>
+  new ProxyTrial({ clock, logger, memory: { mount: mountMemory, unmount: detachMount } }, join(trialRoot, 'http'))
+const toReplicationTrial = ({ trialRoot }: JobNeeds): ReplicationTrial => new ReplicationTrial(join(trialRoot, 'pool'))
+
+const isMissing = (error: unknown): boolean =>
+  ['program-missing', 'git-missing', 'haproxy-missing'].some((code) => hasCode(error, code))
 
 function checkContent(found: string): void {
   if (found !== CONTENT) throw failedPrecondition('probe-failed', 'the content of a file has changed')
@@ -126,4 +154,13 @@ async function checkOut(scene: Scene): Promise<void> {
     await git('fetch', '--depth=1', 'file:///tmp/origin', 'HEAD')
     await git('checkout', 'FETCH_HEAD')
   })
+}
+
+async function passRequest(scene: Scene): Promise<void> {
+  checkContent(await toProxyTrial(scene).echo(CONTENT, scene.signal))
+}
+
+async function replicateVolume(scene: Scene): Promise<void> {
+  const image = join(await scene.createDirectory(), 'pool.img')
+  checkContent(await toReplicationTrial(scene).echo(CONTENT, image, scene.signal))
 }

@@ -10,6 +10,8 @@ import type { ContainerEngine } from '../../engine/index.ts'
 import type { HttpProxy } from '../../ingress/index.ts'
 import type { ThisMachine } from '../../machines/index.ts'
 import { Lazy } from '../../shared/base/lazy.ts'
+import { SerialQueue } from '../../shared/base/lifecycle.ts'
+import { pathExists } from '../../shared/base/read-state.ts'
 import type { Peers, StreamContext } from '../../shared/peer/index.ts'
 import type { Basics, NodePart } from '../node-part.ts'
 import { TermLoop } from '../node/term-loop.ts'
@@ -47,6 +49,9 @@ export function createMachinesPart(
   }
   const machine = new Lazy<ThisMachine>(() => code().then(({ ThisMachine }) => new ThisMachine(own))).load
   const workspace = new Workspace(join(configuration.dataRoot, 'probes'))
+  const jobNeeds = { clock, logger, workspace, trialRoot: join(configuration.execRoot, 'try') }
+  const jobs = () => import('../status/program-jobs.ts')
+  const probes = new SerialQueue()
   const nodeId = (): string => swarm.identity()?.nodeId ?? ''
   const leaderId = (): string => swarm.status().managerState?.leaderNodeId ?? ''
   const failed = 'cannot continue the upgrade or reboot'
@@ -74,6 +79,11 @@ export function createMachinesPart(
   return {
     start() {
       workspace.clean()
+      void bestEffort('remove what an interrupted check has left', () =>
+        probes.run(async () => {
+          if (pathExists(jobNeeds.trialRoot)) await (await jobs()).removeTrials(jobNeeds)
+        }),
+      )
       loop.start()
     },
     async stop() {
@@ -85,7 +95,7 @@ export function createMachinesPart(
       peers,
       nodeId,
       probeStart,
-      probePrograms: async () => (await import('../status/program-jobs.ts')).runProgramJobs(workspace),
+      probePrograms: () => probes.run(async () => (await jobs()).runProgramJobs(jobNeeds)),
       userNamespaceProblem: () => engine.userNamespaceProblem(),
       wake: () => void bestEffort('wake the leader', () => peers.call(leaderId(), 'machine.wake', {})),
       receive: async (source) => (await machine()).receive(source),

@@ -129,8 +129,7 @@ export class Pool {
     }
     mkdirSync(this.#root, { recursive: true, mode: 0o700 })
     if (statSync(this.#root).dev === statSync(dirname(this.#root)).dev) {
-      // The loop device is released with the last mount.
-      await runDiskTool('mount', '-t', 'btrfs', '-o', MOUNT_OPTIONS, image, this.#root)
+      await mountImage(image, this.#root)
       // Without direct I/O, all data is cached twice. Some file systems do not support it, so a failure is ignored.
       await bestEffort('enable direct I/O for the pool', async () =>
         runDiskTool('losetup', '--direct-io=on', await this.#device()),
@@ -276,6 +275,16 @@ async function allocate(file: string, bytes: number): Promise<void> {
   await syncDirectory(file)
 }
 
+/** @throws the errors of `runDiskTool` */
+export async function formatImage(image: string): Promise<void> {
+  await runDiskTool('mkfs.btrfs', '--quiet', '--nodiscard', '--metadata', 'single', '--label', 'essaim', image)
+}
+
+/** Mounts through a loop device, which is released with the last mount. @throws the errors of `runDiskTool` */
+export async function mountImage(image: string, mountPoint: string): Promise<void> {
+  await runDiskTool('mount', '-t', 'btrfs', '-o', MOUNT_OPTIONS, image, mountPoint)
+}
+
 async function createImage(image: string): Promise<void> {
   const bytes = 1.5 * POOL_LIMITS.headroomBytes
   const unfinished = `${image}.new`
@@ -285,7 +294,7 @@ async function createImage(image: string): Promise<void> {
   try {
     await writeFile(unfinished, '', { mode: 0o600 })
     await allocate(unfinished, bytes)
-    await runDiskTool('mkfs.btrfs', '--quiet', '--nodiscard', '--metadata', 'single', '--label', 'essaim', unfinished)
+    await formatImage(unfinished)
     await rename(unfinished, image)
   } finally {
     await rm(unfinished, { force: true })

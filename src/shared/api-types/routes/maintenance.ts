@@ -72,7 +72,7 @@ export type ProbeReply = Infer<typeof ProbeReply>
 
 /** A job whose programs are installed. */
 export const ProgramJob = z.object({
-  Name: z.enum(['copy', 'backup', 'decompression', 'checkout']),
+  Name: z.enum(['copy', 'backup', 'decompression', 'checkout', 'proxy', 'replication']),
   /** Missing after a success. */
   Error: z.optional(TEXT),
 })
@@ -155,7 +155,7 @@ export const MAINTENANCE_ROUTES = {
       UserNamespaceProblem: z.optional(z.string()),
     }),
   },
-  /** Lets the host's programs copy, back up, restore, decompress and check out a few bytes in their sandboxes. */
+  /** Gives each of the host's programs a small job in its sandbox. */
   'POST /system/probe/programs': { role: 'admin', reply: z.array(ProgramJob) },
   /** Returns the programs of this node from which `essaim migrate` makes the image of its helpers. */
   'GET /migration/programs': { role: 'admin', download: 'application/gzip' },
