@@ -1,12 +1,14 @@
 /**
  * Compares the drivers in a service's mounts with the drivers of the existing volumes. A deployment changes only the
- * options of a replicated volume or of a device. Any other mismatch causes a warning or an error. Pure.
+ * options of a replicated volume or of a device, and gives a device to an empty volume of a stack that has never worked.
+ * Any other mismatch causes a warning or an error. Pure.
  */
 import { MountType } from '../../../proto/gen/objects.ts'
 import type { Driver, Mount, Service, ServiceSpec, Volume } from '../../../proto/gen/objects.ts'
 import { failedPrecondition } from '../../shared/base/errors.ts'
 import { STACK_LABEL } from '../../shared/base/stack-labels.ts'
 import { nameOf } from '../../shared/service-spec/lookups.ts'
+import { isInFirstReleases } from '../facts/release-state.ts'
 import { containerOf } from '../facts/service-state.ts'
 import { volumeKeys, type ReadView } from '../store/index.ts'
 import { traitsOf } from './drivers.ts'
@@ -33,7 +35,7 @@ export function checkMountDrivers(view: ReadView, service: Service): readonly st
     const volumes = findMountedVolumes(view, service, mount)
     return volumes.length === 0
       ? warnOfUntracked(mount, before)
-      : volumes.flatMap((volume) => compare(view, volume, mount, before))
+      : volumes.flatMap((volume) => (mayGetDevice(view, volume, mount) ? [] : compare(view, volume, mount, before)))
   })
   return [...new Set(warnings)].map((text) => `${service.spec?.annotations?.name ?? ''}: ${text}`)
 }
@@ -45,6 +47,14 @@ export function findMountedVolumes(view: ReadView, service: Service, { source }:
     .filter((volume) => slotsClaiming(volume, name).some((slot) => isVolumeOf(source, toUser(service, slot), volume)))
   const named = view.byName('volume', expandFor(source, toUser(service, 1), { nodeId: '', hostname: '' }))
   return (claimed.length > 0 ? claimed : named).filter(({ removing }) => !removing)
+}
+
+/** Only the node knows whether the volume is still empty when its last container has stopped, so it checks that. */
+function mayGetDevice(view: ReadView, { driver, labels, operation }: Volume, mount: Mount): boolean {
+  const stack = labels[STACK_LABEL]
+  const isOwn = stack !== undefined && stack === mount.volume?.labels[STACK_LABEL]
+  const isPlain = driver?.name === 'local' && operation === undefined
+  return isOwn && isPlain && isDeviceOfStack(mount) && isInFirstReleases(view, stack)
 }
 
 function compare(view: ReadView, volume: Volume, mount: Mount, before: Mount | undefined): readonly string[] {
@@ -71,7 +81,7 @@ function compare(view: ReadView, volume: Volume, mount: Mount, before: Mount | u
   throw failedPrecondition('volume-driver-differs', text, { facts: { field: 'TaskTemplate.ContainerSpec.Mounts' } })
 }
 
-/** The cluster refuses to remove a volume while a service mounts it, even one that is down. */
+/** A service that mounts the volume would create it again, even while it is down. */
 function formatRemoval(view: ReadView, volume: Volume): string {
   const names = servicesUsing(view, volume).map(nameOf)
   const removal = `"essaim volume rm ${toVolumeReference(view, volume)}"`

@@ -111,7 +111,8 @@ export function listHiddenDirectories(
     .map(({ mount, below }) => `${mount.source}/${below}`)
 }
 
-function mayHaveFiles(view: ReadView, service: Service, mount: Mount, isEmpty: IsEmpty): boolean {
+/** Returns false if the nodes have reported the mount's source as empty, wherever the service has used it. */
+export function mayHaveFiles(view: ReadView, service: Service, mount: Mount, isEmpty: IsEmpty): boolean {
   const { source } = mount
   if (mount.type === MountType.BIND) {
     const users = [...view.tasks({ serviceId: service.id }), ...listPlaces(view, service)]

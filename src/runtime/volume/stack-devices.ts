@@ -3,6 +3,8 @@
  *
  * Such a volume has no files of its own, but only says what to mount. So other options delete nothing, and each
  * container gets the device that its own mount names, as with a bind mount. No node then keeps a corrected mistake.
+ *
+ * A volume without options does have files of its own. The caller may apply its correction only while it is empty.
  */
 import { isDeepStrictEqual } from 'node:util'
 import { STACK_LABEL } from '../../shared/base/stack-labels.ts'
@@ -17,8 +19,9 @@ export function findCorrection(
 ): Pick<VolumeRecord, 'options' | 'wasNeverMounted'> | undefined {
   const stack = volume.labels[STACK_LABEL]
   const isOwn = stack !== undefined && stack === Labels?.[STACK_LABEL]
-  if (!isOwn || driverOf(volume) !== 'local' || volume.options === null) return undefined
+  if (!isOwn || driverOf(volume) !== 'local') return undefined
   const options = { ...DriverOpts }
+  if (volume.options === null) return Object.keys(options).length > 0 ? { options, wasNeverMounted: true } : undefined
   if (Object.keys(options).length > 0) return isDeepStrictEqual(options, volume.options) ? undefined : { options }
   // As in Docker, a mount without options accepts any device. An empty directory must not replace one that has data.
   return volume.wasNeverMounted ? { options: null, wasNeverMounted: undefined } : undefined

@@ -27,3 +27,11 @@ export function trackedMounts(spec: TaskSpec | undefined): readonly Mount[] {
       isTracked(driverOfMount(mount)),
   )
 }
+
+/** Returns the tracked mounts whose volumes have a device or a plugin in `next`. */
+export function listNewlyUntracked(before: TaskSpec | undefined, next: TaskSpec | undefined): readonly Mount[] {
+  const untracked = mountsOf(next).filter(
+    (mount) => mount.type === MountType.VOLUME && !isTracked(driverOfMount(mount)),
+  )
+  return trackedMounts(before).filter((mount) => untracked.some(({ source }) => source === mount.source))
+}

@@ -166,6 +166,28 @@ test("a stack's volume loses its device only if that was never mounted", async (
   assert.deepEqual((await volumes.create(plain)).Options, toBind('host').DriverOpts)
 })
 
+test("a stack's plain volume gets a device only if it is empty when its last container has stopped", async () => {
+  mkdirSync(join(directory, 'host'))
+  writeFileSync(join(directory, 'host/file'), 'host')
+  const mountDevice = () => volumes.mount('shop_files', 'new', undefined, toBind('host'))
+  const refusal = { code: 'volume-options-differ', message: /has files/ }
+  await volumes.create({ Name: 'shop_files', Labels: OF_SHOP }, 'old')
+  const file = join(await volumes.mount('shop_files', 'old'), 'file')
+  await volumes.create(toBind('host'), 'new')
+  writeFileSync(file, 'written at the last moment')
+  await assert.rejects(volumes.create(toBind('host'), 'other'), refusal)
+  await volumes.unmount('shop_files', 'old')
+  await assert.rejects(mountDevice(), refusal)
+  assert.equal(readFileSync(file, 'utf8'), 'written at the last moment')
+
+  rmSync(file)
+  await assert.rejects(volumes.create({ ...toBind('host'), Labels: {} }), { code: 'volume-options-differ' })
+  await mountDevice()
+  assert.equal(readFileSync(file, 'utf8'), 'host')
+  assert.deepEqual([volumes.referrers('shop_files'), volumes.ownData()], [['old', 'new'], []])
+  await volumes.unmount('shop_files', 'new')
+})
+
 test('removing a mounted bind volume leaves the directory behind it alone', async () => {
   mkdirSync(join(directory, 'precious'))
   writeFileSync(join(directory, 'precious/file'), 'alive')

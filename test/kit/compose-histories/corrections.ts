@@ -56,6 +56,7 @@ const PAIRS = {
     right: { network: toSubnet('10.200.2.0/24') },
   }),
   'needless device': () => ({ wrong: { volume: toDevice('/mnt/missing') }, right: { volume: {} } }),
+  'forgotten device': () => ({ wrong: { web: CRASH, volume: {} }, right: { volume: toDevice('/mnt') } }),
   'other device': () => ({
     wrong: { web: CRASH, volume: toDevice('/usr/share', 'bind,ro') },
     right: { volume: toDevice('/mnt') },

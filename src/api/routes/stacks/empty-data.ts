@@ -14,6 +14,7 @@ import {
   toMountKey,
 } from '../../../shared/service-spec/data-mounts.ts'
 import { classifyPaths, keepSlotVolumes, withSlotVolumes } from '../../../shared/service-spec/slot-volumes.ts'
+import { listNewlyUntracked } from '../../../shared/volumes/tracked-mounts.ts'
 import type { ControlClient } from '../../control-client.ts'
 
 /**
@@ -72,7 +73,7 @@ function listAtRisk(current: ServiceSpec | undefined, next: ServiceSpec | undefi
   const kept = new Set(listDataMounts(next?.task).map(toMountKey))
   const left = listDataMounts(current?.task).filter((mount) => mayMove || !kept.has(toMountKey(mount)))
   return [
-    ...left.map(({ source }) => source),
+    ...[...left, ...listNewlyUntracked(current?.task, next?.task)].map(({ source }) => source),
     ...listCoveredDirectories(current?.task, next?.task).map(toDirectorySource),
   ]
 }

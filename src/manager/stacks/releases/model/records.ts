@@ -13,6 +13,7 @@ import type { Release, ReleaseService, Service, ServiceSpec } from '../../../../
 import { STACK_LABEL } from '../../../../shared/base/stack-labels.ts'
 import { listSlotPaths, withoutSlotVolumes } from '../../../../shared/service-spec/slot-volumes.ts'
 import { isSameService } from '../../../task-rules/same-spec.ts'
+import { isPreparatory, isVerified } from '../../../facts/release-state.ts'
 import { containerOf } from '../../../facts/service-state.ts'
 import { withRunningState } from '../../../task-rules/service-versions.ts'
 import { MAX_TRANSACTION_BYTES, type ReadView, type WriteView } from '../../../store/index.ts'
@@ -33,13 +34,7 @@ export const isInProgress = ({ state }: Release): boolean =>
 export const isDrivenByLeader = (release: Release): boolean =>
   isInProgress(release) && release.origin !== ReleaseOrigin.SERVICES
 
-/** Returns true for a release that only builds images or prepares a command. It is no version of the application. */
-export const isPreparatory = ({ origin }: Release): boolean =>
-  origin === ReleaseOrigin.BUILD || origin === ReleaseOrigin.RUN
-
-/** Returns true for a complete release, unless it is preparatory and so says nothing about the services. */
-export const isVerified = (release: Release): boolean =>
-  release.state === ReleaseState.COMPLETE && !isPreparatory(release)
+export { isPreparatory, isVerified }
 
 export const hasEnded = ({ state }: ReleaseStep): boolean => state !== StepState.PENDING && state !== StepState.RUNNING
 

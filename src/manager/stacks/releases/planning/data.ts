@@ -8,6 +8,8 @@ import { listDataMounts } from '../../../../shared/service-spec/data-mounts.ts'
 import { findServiceDatabase } from '../../../../shared/service-spec/databases.ts'
 import { isSlotVolume } from '../../../../shared/service-spec/slot-volumes.ts'
 import type { SeparationRemedy } from '../../../../shared/risks/effects/volumes.ts'
+import { failedPrecondition } from '../../../../shared/base/errors.ts'
+import { listNewlyUntracked } from '../../../../shared/volumes/tracked-mounts.ts'
 import type { ReadView } from '../../../store/index.ts'
 import {
   describeLostDatabase,
@@ -19,6 +21,7 @@ import {
 import { listHiddenDirectories, type IsEmpty } from '../../../volumes/index.ts'
 import { listChangedDevices } from '../../../volumes/mount-drivers.ts'
 import { trackedMounts } from '../../../volumes/mounts.ts'
+import { mayHaveFiles } from '../../../volumes/separation.ts'
 import {
   compareImages,
   formatImage,
@@ -40,7 +43,7 @@ export interface DataFacts extends Pick<ReleaseRequest, 'confirmed' | 'emptyData
 
 /**
  * Adds the questions about data to the draft. Returns the services as they will be once the user consents.
- * @throws failed-precondition `no-upgrade`
+ * @throws failed-precondition `no-upgrade`, `volume-driver-differs`
  */
 export function planData(
   draft: Draft,
@@ -56,6 +59,7 @@ export function planData(
     const current = facts.existing.find((service) => nameOf(service) === name)
     const isUnchanged = current !== undefined && before === undefined
     if (spec === undefined || isUnchanged || entry.isCommand === true) return entry
+    if (current !== undefined) refuseDeviceOverFiles(draft, facts, current, spec)
     const upgradedVolumeId = wantsUpgrade && current ? planUpgrade(draft, current, spec) : undefined
     const change = { name, spec, isUpgrade: upgradedVolumeId !== undefined }
     if (!draft.isRollback) askAboutImage(draft, services, change)
@@ -70,6 +74,24 @@ export function planData(
   if (wantsUpgrade && planned.every((entry) => !('upgradedVolumeId' in entry)))
     draft.report({ kind: 'nothing-to-upgrade' })
   return planned
+}
+
+const toIsEmpty =
+  ({ emptyData }: DataFacts): IsEmpty =>
+  (nodeId, source) =>
+    emptyData.some((each) => each.nodeId === nodeId && each.sources.includes(source))
+
+/** The volume's node would refuse the task too, but the task might start without the files on another node. */
+function refuseDeviceOverFiles(draft: Draft, facts: DataFacts, current: Service, spec: ServiceSpec): void {
+  const filled = listNewlyUntracked(current.spec?.task, spec.task).find((mount) =>
+    mayHaveFiles(draft.writer.view, current, mount, toIsEmpty(facts)),
+  )
+  if (filled === undefined) return
+  throw failedPrecondition(
+    'volume-driver-differs',
+    `service ${nameOf(current)}: volume ${filled.source} may have files, so it cannot get a device; take another name, ` +
+      `or give its data up with "essaim compose down" and then "essaim volume rm --force ${filled.source}"`,
+  )
 }
 
 interface Change {
@@ -126,8 +148,7 @@ function askAboutSeparation(
 ): 'place' | 'other-mounts' | undefined {
   const { view, stack } = draft.writer
   const { name, spec } = change
-  const isEmpty: IsEmpty = (nodeId, source) =>
-    facts.emptyData.some((each) => each.nodeId === nodeId && each.sources.includes(source))
+  const isEmpty = toIsEmpty(facts)
   const loss = change.isUpgrade ? undefined : describeLostDatabase(view, old, spec)
   // Without `--older-databases`, a rollback changes a database's files only by restoring them.
   if (loss !== undefined && draft.isRollback && !changesDatabases(facts)) return undefined

@@ -11,12 +11,13 @@ import { newClusterObjectId } from '../../../../shared/base/ids.ts'
 import { nameOf } from '../../../../shared/service-spec/lookups.ts'
 import { addNetwork } from '../../../control/networks.ts'
 import { find } from '../../../control/references.ts'
+import { isInFirstReleases } from '../../../facts/release-state.ts'
 import { nextSpecVersion } from '../../../facts/service-state.ts'
 import type { ReadView, WriteView } from '../../../store/index.ts'
 import { writeService } from '../../../task-rules/service-versions.ts'
 import { isDead, shouldRun, withDesiredState } from '../../../task-rules/task-life.ts'
 import { recordCommand, requireLastingData, type StackCommand } from '../../stops/commands.ts'
-import { isVerified, listReleases, stackOfSpec } from '../model/records.ts'
+import { stackOfSpec } from '../model/records.ts'
 import { lackedWorkingVersion, readEarlierState } from '../model/unverified.ts'
 import type { Draft } from './draft.ts'
 
@@ -26,12 +27,6 @@ export interface NetworkReplacement {
   readonly spec: NetworkSpec
   /** Empty if the file has only dropped settings. The old network then satisfies it too. */
   readonly differences: readonly string[]
-}
-
-/** Returns true if releases have created the stack, and none of them has completed. */
-export function isInFirstReleases(view: ReadView, stack: string): boolean {
-  const releases = listReleases(view, stack)
-  return releases.some(({ skipsRollback }) => skipsRollback) && !releases.some(isVerified)
 }
 
 /** @throws failed-precondition `network-changed`, `anonymous-data`; the errors of `addNetwork` */
