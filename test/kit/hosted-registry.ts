@@ -29,6 +29,8 @@ export class HostedRegistry implements Disposable {
   /** Each replaces the response to one request whose `METHOD /path` matches. */
   readonly mishaps: { readonly on: RegExp; readonly reply: Reply | 'hang up' }[] = []
   hasPullsLeft = true
+  /** With 3, every third request gets a 429. */
+  limitsEvery = Infinity
   readonly #upstream: string
   readonly #front = createServer((request, response) => this.#serve(request, response))
   readonly #storage = createServer((request, response) => this.#serveStorage(request, response))
@@ -75,6 +77,10 @@ export class HostedRegistry implements Disposable {
     const url = new URL(request.url ?? '', 'http://registry')
     const line = `${request.method} ${url.pathname}`
     this.requests.push({ line, agent: request.headers['user-agent'] })
+    if (this.requests.length % this.limitsEvery === 0) {
+      send(request, response, this.personality.tooManyRequests)
+      return
+    }
     const refusal = url.pathname === '/token' ? this.#issueToken(request, url) : this.#check(request, url)
     // A mishap waits for a request that would have succeeded.
     const at = (refusal?.status ?? 200) === 200 ? this.mishaps.findIndex(({ on }) => on.test(line)) : -1

@@ -188,3 +188,13 @@ describe('as with containerd', async () => {
     }
   })
 })
+
+test('a push and a pull survive a 429 for every third request', async () => {
+  const registry = await start(GHCR)
+  registry.limitsEvery = 3
+  const image = `${registry.host}/team/app:1`
+  const digest = await push(image)
+  const { images } = await startNode()
+  await images.pull(image, { auth })
+  assert.equal(images.resolve(image).targetDigest, digest)
+})
