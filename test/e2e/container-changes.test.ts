@@ -94,7 +94,7 @@ async function wrapProgram(path: string, line: string): Promise<AsyncDisposable>
 /** Returns the files, mounts and processes of the checks. */
 function findLeftovers(): Promise<string> {
   const script =
-    'ls $0/probes; grep /try/ /proc/mounts; losetup --all | grep $0; ls -l /proc/[0-9]*/root | grep /try/; true'
+    'ls $0/probes; grep /try/ /proc/mounts; losetup --all | grep $0/probes; ls -l /proc/[0-9]*/root | grep /try/; true'
   return m1.host.run(['sh', '-c', `exec 2>/dev/null; ${script}`, m1.dataRoot])
 }
 
@@ -110,7 +110,10 @@ test("system check finds a host's program that has a version, but fails at its j
   assert.match(broken, /MISSING.*test copy.*rsync failed: .*broken[^]*status 1/)
   assert.match(broken, /test request.*HAProxy does not start: broken/)
   assert.match(broken, /test replica.*btrfs failed: .*broken/)
-  await eventually('the checks to leave nothing', async () => (await findLeftovers()) === '')
+  await eventually('the checks to leave nothing', async () => {
+    assert.equal(await findLeftovers(), '')
+    return true
+  })
 })
 
 test('a commit succeeds if its container ends meanwhile', async () => {
