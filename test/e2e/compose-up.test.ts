@@ -132,7 +132,6 @@ test('a refused up neither asks about starting its services nor suggests a flag 
 test('one volume can be emptied after down', async () => {
   await compose('down')
   await assert.rejects(run('essaim volume rm shop_data'), /in use by service/)
-  await run('essaim service scale shop_db=0 shop_setup=0')
   await run('essaim volume rm --force shop_data')
   await compose('--profile setup up -d')
   await compose('exec db sh -c "test ! -e /data/mark && test -e /anonymous/mark"')
@@ -230,4 +229,20 @@ test('an outdated checkout is asked before it undoes the changes of a release th
     (await users.try('local', `cd ${checkout}; essaim compose up -d </dev/null 2>&1`)).stdout
   assert.match(await up('ann'), /the changes of team_site are live/)
   assert.match(await up('bob'), /team runs the commit \w+ \("second" by ann\), which this checkout lacks/)
+})
+
+test('after a failed first release, a volume gets a device only when it has no files', async () => {
+  const write = (command: readonly string[], data: object): void => {
+    const app = { ...QUICK, environment: {}, image: 'base:1', command, restart: 'no', volumes: ['data:/data'] }
+    users.write('notes/compose.yaml', JSON.stringify({ services: { app }, volumes: { data } }))
+  }
+  const inNotes = (script: string): Promise<string> => run(`cd notes; ${script}`)
+  await run('mkdir notes')
+  write(['sh', '-c', 'echo early >/data/file; exit 1'], {})
+  await assert.rejects(inNotes('essaim compose up -d'), /exit/)
+  write(QUICK.command, { driver_opts: { type: 'none', o: 'bind,ro', device: '/usr/share' } })
+  await assert.rejects(inNotes('essaim compose up -d'), /notes_data may have files.*volume rm --force notes_data/)
+  await inNotes('essaim compose down; essaim volume rm --force notes_data; essaim compose up -d')
+  await inNotes('essaim compose exec app ls /data/dpkg </dev/null')
+  await eventually('the old volume to be forgotten', async () => !(await run('essaim volume ls')).includes('missing'))
 })

@@ -7,11 +7,12 @@ import {
   type RemoveRequest,
   type VolumeList,
 } from '../../../proto/gen/control.ts'
-import { NodeState, TaskState, type Volume } from '../../../proto/gen/objects.ts'
+import { NodeState, TaskState, type Task, type Volume } from '../../../proto/gen/objects.ts'
 import { readDate } from '../../shared/base/dates.ts'
 import { conflict, failedPrecondition } from '../../shared/base/errors.ts'
 import { newClusterObjectId } from '../../shared/base/ids.ts'
 import { ownerOf } from '../../shared/base/stack-labels.ts'
+import { isHalted } from '../../shared/service-spec/stops.ts'
 import type { CallContext } from '../rpc/contract.ts'
 import { volumeKeys, type ReadView, type WriteView } from '../store/index.ts'
 import { summarizeBackups } from '../backup/index.ts'
@@ -181,12 +182,12 @@ function forgetVolume(view: WriteView, volume: Volume): void {
 
 /**
  * With `force`, the user gives up the data of a service that has no task on it. Tasks and containers of a node that is
- * down do not count, because it cannot report their end.
+ * down do not count, because it cannot report their end. Neither do the tasks that `compose down` has left.
  */
 function formatUser(view: ReadView, volume: Volume, force: boolean): string | undefined {
   const service = findNeedingService(view, volume)
   const task = tasksUsing(view, volume).find(
-    ({ status, nodeId }) => (status?.state ?? 0) <= TaskState.RUNNING && isUp(view, nodeId),
+    (each) => (each.status?.state ?? 0) <= TaskState.RUNNING && isUp(view, each.nodeId) && !isTakenDown(view, each),
   )
   if (service && (task || !force)) {
     const command = formatForcedRemoval(view, volume)
@@ -198,6 +199,12 @@ function formatUser(view: ReadView, volume: Volume, force: boolean): string | un
     return `task ${task.annotations?.name ?? task.id}${advice}`
   }
   return volume.hasContainers && isUp(view, volume.nodeId) ? 'a container' : undefined
+}
+
+/** Such a task has no process, and the next `up` replaces its container anyway. */
+function isTakenDown(view: ReadView, task: Task): boolean {
+  const isDown = view.get('service', task.serviceId)?.stop?.isDown === true
+  return isDown && isHalted(task) && (task.status?.state ?? 0) <= TaskState.READY
 }
 
 function moveVolume(view: WriteView, volume: Volume, nodeReference: string, move: { id: string; nowMs: number }): void {

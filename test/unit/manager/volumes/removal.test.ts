@@ -2,7 +2,14 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ListRequest } from '../../../../proto/gen/control.ts'
-import { NodeState, TaskState, type Service, type Volume } from '../../../../proto/gen/objects.ts'
+import {
+  NodeState,
+  ServiceStop,
+  StopOrder,
+  TaskState,
+  type Service,
+  type Volume,
+} from '../../../../proto/gen/objects.ts'
 import type { ControlParts } from '../../../../src/manager/control/parts.ts'
 import { removeVolume, toDetails, volumeHandlers } from '../../../../src/manager/control/volumes.ts'
 import { isObsolete } from '../../../../src/manager/volumes/loop.ts'
@@ -13,6 +20,10 @@ import { node, service, storeWith, task, volume, type World } from './world.ts'
 const db = service('db')
 const data = (more: Parameters<typeof volume>[2] = {}): Volume => volume('data@a', { db: [1] }, more)
 const taskIn = (state: TaskState) => task(db, 1, { nodeId: 'a', volumeIds: ['data@a'], status: { state } })
+const stopped = (isDown: boolean, state = TaskState.READY): World => ({
+  services: [{ ...db, stop: ServiceStop.fromPartial({ isWhole: true, isDown }) }],
+  tasks: [{ ...taskIn(state), desiredState: TaskState.READY, stop: StopOrder.create() }],
+})
 const A_IS_DOWN = [node('a', { state: NodeState.DOWN })]
 const FAILED_OVER = [data({ former: [{ nodeId: 'b', dataId: 'old', keepAs: 'data.lost', released: true }] })]
 const B_IS_DOWN = [node('a'), node('b', { state: NodeState.DOWN })]
@@ -41,6 +52,9 @@ const REMOVALS: readonly (readonly [string, World, string, string])[] = [
     'deleted',
   ],
   ['of a running service', { services: [db], tasks: [taskIn(TaskState.RUNNING)] }, 'volume-in-use', 'volume-in-use'],
+  ['of a stopped service', stopped(false), 'volume-in-use', 'volume-in-use'],
+  ['of a service after "compose down"', stopped(true), 'volume-in-use', 'deleted'],
+  ['of a service during "compose down"', stopped(true, TaskState.RUNNING), 'volume-in-use', 'volume-in-use'],
   ['of a task that outlives its service', { tasks: [taskIn(TaskState.RUNNING)] }, 'volume-in-use', 'volume-in-use'],
   ['that a new service will look for', { services: [service('new')] }, 'volume-in-use', 'deleted'],
   ['of a plain container', { volumes: [data({ hasContainers: true })] }, 'volume-in-use', 'volume-in-use'],
