@@ -110,7 +110,8 @@ if [ "$1" = redis-server ] && [ "$(id -u)" = 0 ]; then
   exec setpriv --reuid redis --regid redis --clear-groups --nnp --inh-caps=-all --bounding-set=-all "$0" "$@"
 fi
 umask 0077
-exec "$@"`,
+# The server in that image is compiled with this default.
+exec "$@" --protected-mode no`,
 )}
 WORKDIR /data
 ENTRYPOINT ["docker-entrypoint.sh"]

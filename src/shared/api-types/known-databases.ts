@@ -57,7 +57,8 @@ export const DATABASES: readonly Database[] = [
     server: /^((mysqld|mariadbd)([_-]safe)?(?! [a-z=:])|(service )?(mysql|mariadb) (re)?start)( |$)/,
     programs: ['mysqld', 'mariadbd', 'mysqld_safe'],
     directoryOption: / --datadir[= ](\/\S*)/,
-    directoryVariables: ['MYSQLDATA', 'MARIADB_DATA_DIR'],
+    // The last is that of linuxserver/docker-mariadb.
+    directoryVariables: ['MYSQLDATA', 'MARIADB_DATA_DIR', 'DATADIR'],
     directories: ['/var/lib/mysql', '/bitnami/mysql/data', '/bitnami/mariadb/data'],
     files: ['ibdata1'],
   },

@@ -76,6 +76,12 @@ const SERVERS: readonly (readonly [string, Partial<ContainerCommand>, string, st
     'mssql',
     '/var/opt/mssql/data',
   ],
+  [
+    "linuxserver.io's supervisor",
+    { image: 'lscr.io/linuxserver/mariadb', imageCommand: ['/init'], env: ['DATADIR=/config/databases'] },
+    'mysql',
+    '/config/databases',
+  ],
   ['a configuration file', { image: 'valkey/valkey', args: ['/etc/valkey.conf'] }, 'redis', '/data'],
 ]
 
