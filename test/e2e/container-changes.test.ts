@@ -88,7 +88,11 @@ async function wrapProgram(path: string, line: string): Promise<AsyncDisposable>
   writeFileSync(fake, `#!/bin/sh\n${line}\nexec ${real} "$@"\n`, { mode: 0o755 })
   const script = 'mountpoint -q ${2%/*} || mount -t tmpfs none ${2%/*}; cp $1 $2; mount --bind $0 $1'
   await m1.host.run(['sh', '-ec', script, fake, path, real])
-  return { [Symbol.asyncDispose]: async () => void (await m1.host.run(['umount', '--lazy', path])) }
+  return {
+    async [Symbol.asyncDispose]() {
+      await m1.host.run(['umount', '--lazy', path])
+    },
+  }
 }
 
 /** Returns the files, mounts and processes of the checks. */
