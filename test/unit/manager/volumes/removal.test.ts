@@ -20,7 +20,7 @@ import { node, service, storeWith, task, volume, type World } from './world.ts'
 const db = service('db')
 const data = (more: Parameters<typeof volume>[2] = {}): Volume => volume('data@a', { db: [1] }, more)
 const taskIn = (state: TaskState) => task(db, 1, { nodeId: 'a', volumeIds: ['data@a'], status: { state } })
-const stopped = (isDown: boolean, state = TaskState.READY): World => ({
+const stopped = (isDown: boolean, state: TaskState = TaskState.READY): World => ({
   services: [{ ...db, stop: ServiceStop.fromPartial({ isWhole: true, isDown }) }],
   tasks: [{ ...taskIn(state), desiredState: TaskState.READY, stop: StopOrder.create() }],
 })

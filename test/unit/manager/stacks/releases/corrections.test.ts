@@ -11,6 +11,7 @@ import { withContainer } from '../../../../../src/manager/stacks/releases/model/
 import { STACK_LABEL } from '../../../../../src/shared/base/stack-labels.ts'
 import { START_STOPPED } from '../../../../../src/shared/releases/choices.ts'
 import { ReleaseScene, toPlainSpec, toRequest, type StackSketch } from '../../../../sim/release-scene.ts'
+import { volumeWorkers } from '../../../../sim/volume-worker.ts'
 import { OLD, shop } from './shop.ts'
 
 const CRASHES = { exits: 1, runsMs: 1 }
@@ -190,4 +191,19 @@ test('another device needs consent only if the service has worked with the prese
   assert.equal(containerOf(scene.service('shop_web')?.spec)?.mounts[0]?.volume?.driverOptions['o'], 'addr=192.0.2.2')
   await scene.accept(withDevice(web, nfs('192.0.2.2', ',soft')))
   await scene.accept(withDevice(web, nfs('192.0.2.3')), 'other-data:shop_web')
+})
+
+test('a plain volume gets a device only if it is empty, and the stack has never worked', async () => {
+  const web = { services: { web: {} } }
+  const corrected = withDevice(web, { type: 'none', o: 'bind', device: '/mnt' })
+  const scene = await ReleaseScene.start(1, volumeWorkers())
+  await scene.deploy(withDevice({ services: { web: CRASHES } }, {}))
+  const { Warnings, Questions } = await scene.plan(corrected)
+  assert.deepEqual(Questions, [])
+  assert.doesNotMatch(Warnings.join(), /shop_files/)
+  scene.withFiles.add('shop_files')
+  await assert.rejects(scene.plan(corrected), { code: 'volume-driver-differs', message: /may have files/ })
+  scene.withFiles.clear()
+  assert.equal((await scene.deploy(withDevice(web, {}))).State, 'complete')
+  await assert.rejects(scene.plan(corrected), { code: 'volume-driver-differs', message: /does not change its driver/ })
 })
