@@ -16,7 +16,7 @@ import { containerOf } from '../facts/service-state.ts'
 import type { ReadView } from '../store/index.ts'
 import { isVolumeOf, listImageVolumes, toUser, trackedMounts } from '../volumes/mounts.ts'
 import { BACKUP, parseBackupPolicy, type BackupPolicy } from './policy.ts'
-import { parseRetention, type RetentionRule } from './retention.ts'
+import { parseRetention, type RetentionRule } from '../../shared/backups/retention-rule.ts'
 
 export const STATE_REPOSITORY = 'cluster'
 export const IMAGE_REPOSITORY = 'images'

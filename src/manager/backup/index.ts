@@ -27,7 +27,7 @@ import { planStackExport } from './export.ts'
 import { computeOverview, isReadOnly, settingsOf } from './overview.ts'
 import { findDumpReader, findRestoredVolume, planRecovery, startRestore } from './restores.ts'
 import { applyResult } from './results.ts'
-import { parseRetention, RETENTION } from './retention.ts'
+import { parseRetention, RETENTION } from '../../shared/backups/retention-rule.ts'
 import { findTestedServices } from './tests.ts'
 
 export { dropCopies, findSharedWrites, followCopies, listUncopied, planCopies, startCopies } from './copies.ts'

@@ -17,7 +17,8 @@ import {
 } from './coverage.ts'
 import { listNeededImages } from './images.ts'
 import { settingsOf, storedRepository } from './overview.ts'
-import { selectKept, STATE_EXTRAS, withHourly, type RetentionRule } from './retention.ts'
+import type { RetentionRule } from '../../shared/backups/retention-rule.ts'
+import { selectKept, STATE_EXTRAS, withHourly } from './retention.ts'
 
 type Outcome = NonNullable<BackupResult['outcome']>
 

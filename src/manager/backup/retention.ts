@@ -1,24 +1,21 @@
 /** Decides which backups are kept. Pure. The rules mean the same as restic's `--keep-*`, with days in UTC. */
 import type { Backup } from '../../../proto/gen/objects.ts'
+import type { RetentionPeriod, RetentionRule } from '../../shared/backups/retention-rule.ts'
 
 const HOUR_MS = 3_600_000
 const DAY_MS = 24 * HOUR_MS
 
 /** Each rule keeps the newest backup of its last N periods that have one. */
-const PERIODS = {
-  last: (_ms: number, position: number) => position,
-  hourly: (ms: number) => Math.floor(ms / HOUR_MS),
-  daily: (ms: number) => Math.floor(ms / DAY_MS),
+const PERIODS: Readonly<Record<RetentionPeriod, (ms: number, position: number) => number | string>> = {
+  last: (_ms, position) => position,
+  hourly: (ms) => Math.floor(ms / HOUR_MS),
+  daily: (ms) => Math.floor(ms / DAY_MS),
   // Weeks start on Monday. The first day of 1970 was a Thursday.
-  weekly: (ms: number) => Math.floor((ms / DAY_MS + 3) / 7),
-  monthly: (ms: number) => new Date(ms).toISOString().slice(0, 7),
-  yearly: (ms: number) => new Date(ms).getUTCFullYear(),
+  weekly: (ms) => Math.floor((ms / DAY_MS + 3) / 7),
+  monthly: (ms) => new Date(ms).toISOString().slice(0, 7),
+  yearly: (ms) => new Date(ms).getUTCFullYear(),
 }
 
-export type RetentionRule = readonly { readonly period: keyof typeof PERIODS; readonly count: number }[]
-
-/** Limits the size of a repository's object in the store. */
-const MOST_BACKUPS = 500
 /** Backups by deployers are kept outside the rule, or a stolen key could push out all others. */
 const VOLUME_EXTRAS: RetentionRule = [{ period: 'last', count: 3 }]
 /** The backups for changes of the cluster's state. They cover the time since its last daily backup. */
@@ -26,16 +23,6 @@ export const STATE_EXTRAS: RetentionRule = [
   { period: 'last', count: 10 },
   { period: 'hourly', count: 24 },
 ]
-
-export const RETENTION = `counts such as "last=3,daily=7", for ${Object.keys(PERIODS).join(', ')}; ${MOST_BACKUPS} in total at most`
-
-/** Parses a `RETENTION`. Returns undefined for any other text. */
-export function parseRetention(text: string): RetentionRule | undefined {
-  const parts = text.split(',').map((part) => /^\s*([a-z]+)=([1-9]\d*)\s*$/.exec(part) ?? [])
-  if (!parts.every(([, period = '']) => Object.hasOwn(PERIODS, period))) return undefined
-  const rule = parts.map(([, period, count]) => ({ period: period as keyof typeof PERIODS, count: Number(count) }))
-  return rule.reduce((sum, { count }) => sum + count, 0) <= MOST_BACKUPS ? rule : undefined
-}
 
 /**
  * Adapts a rule for daily backups to hourly ones. It keeps one day of hourly backups in addition, and reaches back as

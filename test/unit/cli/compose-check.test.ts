@@ -34,6 +34,8 @@ describe('the check without a cluster refuses', () => {
     'an invalid routing rule': [web(BAD_RULE), /Hots/],
     'an invalid label of the autoscaler': [web('deploy: { labels: { essaim.scale.max: many } }'), /essaim\.scale\.max/],
     'an invalid label of volumes': [web('deploy: { labels: { essaim.volume.move: often } }'), /must be never or/],
+    'an invalid rule for backups': [web('deploy: { labels: { essaim.backup.keep: dayly=7 } }'), /essaim\.backup\.keep/],
+    'a dump without its restore command': [web('deploy: { labels: { essaim.backup.dump: a } }'), /backup\.restore/],
     'an unknown capability': [web('cap_add: [NET_ADMN]'), /NET_ADMN/],
     'an invalid option of a log driver': [web('logging: { driver: gelf }'), /gelf-address/],
     'a port of two services': [
@@ -67,6 +69,9 @@ describe('the check without a cluster accepts', () => {
       'secrets: { a: { file: nosuch }, b: { external: true } }',
     ),
     'a port in host mode for two services': web(hostPort, `  api: { image: a, ${hostPort} }`),
+    'the dump of a volume that only the image declares': web(
+      'deploy: { labels: { essaim.backup.dump: a, essaim.backup.restore: b } }',
+    ),
     'one port for TCP and for UDP': web('ports: [53:53]', '  api: { image: a, ports: [53:53/udp] }'),
     "any rule for the project's own proxy": web(
       BAD_RULE,

@@ -2,7 +2,8 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import * as fc from 'fast-check'
 import { parseSchedule } from '../../../../src/manager/backup/coverage.ts'
-import { parseRetention, selectKept, withHourly } from '../../../../src/manager/backup/retention.ts'
+import { parseRetention } from '../../../../src/shared/backups/retention-rule.ts'
+import { selectKept, withHourly } from '../../../../src/manager/backup/retention.ts'
 import { planBackup } from '../../../../src/manager/backup/timing.ts'
 
 const at = (time: string): number => Date.parse(`2027-${time}Z`)
