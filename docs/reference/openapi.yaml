@@ -2966,7 +2966,7 @@ paths:
       operationId: postSystemProbePrograms
       tags:
         - system
-      description: Lets the host's programs copy, back up, restore, decompress and check out a few bytes in their sandboxes.
+      description: Gives each of the host's programs a small job in its sandbox.
       x-role: admin
       responses:
         "200":
@@ -5969,6 +5969,8 @@ components:
             - backup
             - decompression
             - checkout
+            - proxy
+            - replication
         Error:
           description: Missing after a success.
           type: string
