@@ -80,8 +80,8 @@ CMD ["postgres", "-D", "/etc/postgresql"]`
 
 /**
  * Its first start creates a template database, and installs the extension there and in the service's database. The
- * extension's table has its own rows and those of users, and a dump has only the latter. Source: postgis/docker-postgis,
- * initdb-postgis.sh.
+ * extension's table has its own rows and those of users, and a dump has only the latter. Source:
+ * postgis/docker-postgis, initdb-postgis.sh.
  */
 export const POSTGIS = `
 COPY <<'END' /tmp/postgis--3.7.sql

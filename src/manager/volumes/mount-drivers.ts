@@ -1,7 +1,7 @@
 /**
  * Compares the drivers in a service's mounts with the drivers of the existing volumes. A deployment changes only the
- * options of a replicated volume or of a device, and gives a device to an empty volume of a stack that has never worked.
- * Any other mismatch causes a warning or an error. Pure.
+ * options of a replicated volume or of a device, and gives a device to an empty volume of a stack that has never
+ * worked. Any other mismatch causes a warning or an error. Pure.
  */
 import { MountType } from '../../../proto/gen/objects.ts'
 import type { Driver, Mount, Service, ServiceSpec, Volume } from '../../../proto/gen/objects.ts'
