@@ -6,7 +6,7 @@ import { checkDesiredStack, desiredStackFromJson } from '../../api/convert/relea
 import type { NetworkCreateRequest } from '../../shared/api-types/networks.ts'
 import type { ReleaseRequest } from '../../shared/api-types/releases.ts'
 import { checkAutomation } from '../../shared/automation/index.ts'
-import { readBackupPolicy } from '../../shared/backups/labels.ts'
+import { readBackupPolicy } from '../../shared/backups/index.ts'
 import { EssaimError, invalidArgument } from '../../shared/base/errors.ts'
 import { checkProject } from '../../shared/compose/check.ts'
 import type { ComposeFile } from '../../shared/compose/load.ts'
