@@ -1,6 +1,6 @@
 /**
  * Runs containers in user namespaces, where their root user has no privileges on the host
- * (docs/design/user-namespaces.md).
+ * (docs/design/containment.md).
  *
  * Promises: on the disk, files always have the owners that containers see. Two stacks never have the same host ids at
  * the same time.
