@@ -113,7 +113,7 @@ async function dropFiles(page: Page, contents: Readonly<Record<string, string>>)
 
 test('a deployer pastes a Compose file, corrects its mistakes, sees what would change, and deploys it', async () => {
   const page = await visit('deployer', 'stacks')
-  await see(page, 'There are no stacks yet')
+  await see(page, 'There are no stacks that you may see')
   await click(page, 'link', 'Deploy a stack')
   await page.getByLabel('Name of the stack').fill('shop')
   await enterShop(page, SHOP.replace('replicas', 'replikas'))
