@@ -66,6 +66,8 @@ export interface ComposeLoadOptions extends SearchOptions {
   readonly stackVariables?: Variables
   /** They stand in for the env files that are missing here. */
   readonly keptEnvFiles?: KeptEnvFiles | undefined
+  /** Lets kept lines stand in for `envFiles` too. Otherwise a file that the user has named must exist. */
+  readonly mayLackEnvFiles?: boolean
   /** The name of the stack, which is the default of `COMPOSE_PROJECT_NAME`. */
   readonly stack?: string
   /** Present if the stack is delegated, which limits what its variables may choose. */
@@ -96,8 +98,7 @@ export function mergeComposeFiles(named: readonly string[], options: ComposeLoad
   const directory = withMemory(options.directory)
   const { workingDir, envFiles } = locateProject(files, { ...options, directory })
   const defaults = new Map<string, readonly EnvLine[]>()
-  // The cluster may keep the lines of the others.
-  const ownEnvFiles = envFiles.filter((path) => directory.read(path) !== undefined)
+  const ownEnvFiles = envFiles.filter((path) => options.mayLackEnvFiles !== true || directory.read(path) !== undefined)
   const shell = withProjectName({ ...options, directory }, ownEnvFiles)
   const outer = { ...shell, ...toGeneralVariables(stackVariables) }
   const findKept = (path: string) => findKeptLines(keptEnvFiles?.Defaults, workingDir, path)

@@ -77,6 +77,7 @@ function load(draft: Draft, basis: Basis): ComposeFile {
     environment: values?.Shell ?? {},
     stackVariables: basis.variables,
     keptEnvFiles: values?.Files,
+    mayLackEnvFiles: true,
     stack: draft.name || 'stack',
   }
   return loadComposeFiles(named, { ...options, delegation, envFiles: findEnvFileFlags(named, options) })

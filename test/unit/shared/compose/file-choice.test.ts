@@ -118,3 +118,18 @@ test('included and extended files do not count as named, also in a record withou
       ['compose.yaml', 'live.yaml'],
     )
 })
+
+test('a missing --env-file is an error, although the cluster keeps its lines', () => {
+  const read = (path: string) =>
+    path === '/app/compose.yaml' ? Buffer.from('services: { web: { image: "app:${TAG}" } }') : undefined
+  const kept = { Name: 'prod.env', State: 'local', Lines: [{ Name: 'TAG', Template: '3' }] } as const
+  const options: ComposeLoadOptions = {
+    directory: { workingDir: '/app', home: '/root', read },
+    environment: {},
+    envFiles: ['prod.env'],
+    keptEnvFiles: { Defaults: [kept], EnvFiles: [] },
+  }
+  assert.throws(() => loadComposeFiles(['compose.yaml'], options), /prod\.env/)
+  const { project } = loadComposeFiles(['compose.yaml'], { ...options, mayLackEnvFiles: true })
+  assert.equal(project.services.get('web')?.image, 'app:3')
+})
