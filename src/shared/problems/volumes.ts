@@ -100,7 +100,11 @@ function toSharedDatabase({ services }: StatusFacts, tasks: readonly Task[]): re
   ]
 }
 
-function findVolumeProblem({ nodes, sparedVolumes }: StatusFacts, volume: Volume): ProblemFinding | undefined {
+/** Returns false if the backups are unknown, because nobody should give up data on a guess. */
+const lacksBackup = (facts: StatusFacts['backups'], { name }: Volume): boolean =>
+  facts?.items.every(({ repository }) => repository?.volume?.name !== name || repository.backups.length === 0) ?? false
+
+function findVolumeProblem({ nodes, sparedVolumes, backups }: StatusFacts, volume: Volume): ProblemFinding | undefined {
   const { id, name, nodeId, hostname, replication } = volume
   const subject = toVolumeSubject(volume)
   if (volume.setBack)
@@ -117,7 +121,9 @@ function findVolumeProblem({ nodes, sparedVolumes }: StatusFacts, volume: Volume
       critical: true,
       subject,
       message: `The data of volume ${name} is missing: node ${hostname} ${volume.missing ? 'does not find it' : 'was removed'}`,
-      advice: `Bring its disk back, or run "essaim backup restore ${name}"`,
+      advice: lacksBackup(backups, volume)
+        ? `Bring its disk back. It has no backup; "essaim volume rm --force ${name}" lets its tasks start empty`
+        : `Bring its disk back, or run "essaim backup restore ${name}"`,
     })
   if (volume.unmovable !== '')
     return createFinding('volume', `volume/${id}`, {

@@ -473,3 +473,8 @@ test('status names a service whose replicas are all in one zone, although anothe
   assert.deepEqual(await listKinds('m3'), ['not-spread'])
   assert.deepEqual(await listKinds('m1'), [])
 })
+
+test('status does not advise restoring a volume that has no backup', async () => {
+  const [problem] = await findProblems({ tasks: [unplaced], volumes: [{ claims, needed: true, missing: true }] })
+  assert.match(problem?.advice ?? '', /It has no backup; "essaim volume rm --force data"/)
+})
