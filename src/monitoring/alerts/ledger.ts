@@ -177,11 +177,13 @@ function computeFlapFactor(alerts: readonly Alert[], { problem, startedMs }: Ale
 }
 
 function wantsAlert(target: AlertTarget, { problem, endedMs, stacks = [problem.Stack] }: Alert): boolean {
-  const { Subject, Severity } = problem
+  const { Kind, Subject, Severity } = problem
   const lowest = target.subscription?.severity ?? 'warning'
   if (endedMs !== 0 && endedMs <= subscribedAtMs(target)) return false
   if (Subject.Type === 'alert' && Subject.Name === target.name) return false
-  return (lowest === 'warning' || lowest === Severity) && followsAny(target, stacks)
+  // A failed backup is only a warning, because nothing is down. But once it is needed, it is too late.
+  const isSevere = Severity === 'critical' || Kind === 'backup'
+  return (lowest === 'warning' || (lowest === 'critical' && isSevere)) && followsAny(target, stacks)
 }
 
 /**

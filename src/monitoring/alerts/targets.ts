@@ -46,7 +46,7 @@ export function parseTarget(request: AlertCreateRequest): AlertTarget {
 function parseSubscription(request: AlertCreateRequest): AlertSubscription | undefined {
   const { Stacks = [], Severity: severity = 'warning', Releases: releases = false } = request
   if (Stacks.length > MAX_STACKS || !Stacks.every((stack) => STACK.test(stack)))
-    throw badField('Stacks', `up to ${MAX_STACKS} names of stacks, such as shop`)
+    throw badField('Stacks', `up to ${MAX_STACKS} names of stacks such as shop, each with its own --stack`)
   if (severity === 'none' && !releases) throw badField('Severity', 'none only for a target that gets releases')
   if (Stacks.length === 0 && severity === 'warning' && !releases) return undefined
   return { stacks: [...new Set(Stacks)].sort(), severity, releases }

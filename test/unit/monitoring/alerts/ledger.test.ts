@@ -116,6 +116,12 @@ test('a target gets only the alerts of its stacks and its severity', () => {
   assert.ok(!gets({ severity: 'none', releases: true }, 'critical', '*'))
 })
 
+test('a target of critical problems hears of a failed backup of its stacks', () => {
+  const alert = { ...ALERT, problem: { ...PROBLEM, Kind: 'backup', Severity: 'warning' }, stacks: ['shop'] } as const
+  assert.deepEqual(listStates(alert, subscribe({ stacks: ['shop'], severity: 'critical' })), ['firing'])
+  assert.deepEqual(listStates(alert, subscribe({ stacks: ['blog'], severity: 'critical' })), [])
+})
+
 test('an alert remembers the stacks that have left its node before it began, and those that arrive later', () => {
   let state = { alerts: [] as readonly Alert[], durations: new Map() as ProblemDurations }
   const seen = [['shop'], [], [], ['blog'], []].map((stacks) => {
