@@ -1,7 +1,8 @@
 /** Installs the programs that the chosen tests need. */
 import { spawnSync } from 'node:child_process'
 import { delimiter, dirname, join } from 'node:path'
-import { buildPrevious } from '../kit/previous-build.ts'
+import { buildCommit, buildPrevious } from '../kit/previous-build.ts'
+import { FIRST_COMMIT } from '../kit/previous-commit.ts'
 import { ROOT, type Job } from './contract.ts'
 import { findNeeds, probeProgram } from './needs.ts'
 import { readList } from './parts.ts'
@@ -26,9 +27,11 @@ export function maybeInstall(jobs: readonly Job[]): void {
   if (missing.length > 0) install('only', ...missing)
 }
 
-/** Builds the previous version before the tests that need it, because they have no network to download its packages. */
+/** Builds earlier versions before the tests that need them, because those have no network to download packages. */
 export function maybeBuildPrevious(jobs: readonly Job[]): void {
-  if (jobs.flatMap(findNeeds).includes('git-history')) buildPrevious()
+  const needs = jobs.flatMap(findNeeds)
+  if (needs.includes('git-history')) buildPrevious()
+  if (needs.includes('first-build')) buildCommit(FIRST_COMMIT)
 }
 
 function install(...args: readonly string[]): void {

@@ -1,13 +1,13 @@
 /**
  * Finds what tests need, and what this machine lacks.
  *
- * A need is `linux`, `namespaces`, `gnu-tar`, `git-history` or the name of a program. A module declares its needs in a
- * comment such as `// Needs: restic rclone`, and a test file has the needs of all modules that it imports.
+ * A need is a key of `SYSTEM_PROBES`, or the name of a program. A module declares its needs in a comment such as
+ * `// Needs: restic rclone`, and a test file has the needs of all modules that it imports.
  */
 import { spawnSync } from 'node:child_process'
 import { existsSync, readFileSync } from 'node:fs'
 import { delimiter, dirname, join, resolve } from 'node:path'
-import { PREVIOUS_COMMIT } from '../kit/previous-commit.ts'
+import { FIRST_COMMIT, PREVIOUS_COMMIT } from '../kit/previous-commit.ts'
 import { ROOT, type Job, type Skip } from './contract.ts'
 
 /** What every node needs to run a container. */
@@ -81,10 +81,13 @@ const SYSTEM_PROBES: Readonly<Record<string, () => string | undefined>> = {
     const { stdout, error } = spawnSync('tar', ['--version'], { encoding: 'utf8' })
     return error === undefined && stdout.includes('GNU tar') ? undefined : "this system's tar is not GNU tar"
   },
-  'git-history'() {
-    const { status } = spawnSync('git', ['-C', ROOT, 'cat-file', '-e', `${PREVIOUS_COMMIT}^{commit}`])
-    return status === 0 ? undefined : `commit ${PREVIOUS_COMMIT} is missing: use a clone with git's whole history`
-  },
+  'git-history': () => probeCommit(PREVIOUS_COMMIT),
+  'first-build': () => probeCommit(FIRST_COMMIT),
+}
+
+function probeCommit(commit: string): string | undefined {
+  const { status } = spawnSync('git', ['-C', ROOT, 'cat-file', '-e', `${commit}^{commit}`])
+  return status === 0 ? undefined : `commit ${commit} is missing: use a clone with git's whole history`
 }
 
 export function isProgram(need: string): boolean {
