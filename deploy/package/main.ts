@@ -77,7 +77,7 @@ function readProduct(): readonly Entry[] {
     { path: 'usr/bin/essaim', linkTarget: '../lib/essaim/bin/essaim' },
     { path: 'usr/sbin/essaimd', linkTarget: '../lib/essaim/bin/essaimd' },
     ...createCompletions('essaim'),
-    ...placeIn('usr/share/doc/essaim', readFiles(ROOT, ['*.md', 'docs/**/*.md'])),
+    ...placeIn('usr/share/doc/essaim', readFiles(ROOT, ['*.md', 'docs/**/*.md', 'test/*.md'])),
     { path: 'usr/share/doc/essaim/copyright', content: read('LICENSE') },
   ]
 }
