@@ -210,6 +210,11 @@ test('a variable keeps its value unless the user types another one', async () =>
   await setVariable('A', '')
   assert.deepEqual(await readValues(), { A: '' })
   await click(page, 'button', 'Change')
+  await dialog().locator('textarea').fill('typed')
+  await page.keyboard.press('Enter')
+  await dialog().waitFor({ state: 'detached' })
+  assert.deepEqual(await readValues(), { A: 'typed' })
+  await click(page, 'button', 'Change')
   await setVariable('A', TRICKY)
 })
 

@@ -144,6 +144,8 @@ function StackPage({ name, deploys }: PageProps & { readonly deploys: boolean })
     ) : (
       <Home stack={name} services={services} problems={problems} />
     )
+  const mayDeploy = useMay('deployer', name)
+  const forDeployers = <Empty title="Only deployers may see the variables">Ask an admin for that role.</Empty>
   return (
     <Page title={name} stack={name} parents={PARENTS} summary={summary} actions={actions}>
       <Problems problems={problems.filter(({ Stack }) => Stack === name)} />
@@ -155,7 +157,7 @@ function StackPage({ name, deploys }: PageProps & { readonly deploys: boolean })
           releases: 'Releases',
           git: 'Git',
           containment: 'Containment',
-          ...(useMay('deployer', name) && { variables: 'Variables', deploy: 'Deploy' }),
+          ...(mayDeploy && { variables: 'Variables', deploy: 'Deploy' }),
         }}
       />
       {showsReleases && <Releases stack={name} />}
@@ -163,7 +165,7 @@ function StackPage({ name, deploys }: PageProps & { readonly deploys: boolean })
       {stackAction && <StopDialog action={stackAction} stack={name} />}
       {deploys && <LazyDeploy name={name} />}
       {tab === 'git' && <Repository stack={name} />}
-      {tab === 'variables' && <Variables stack={name} />}
+      {tab === 'variables' && (mayDeploy ? <Variables stack={name} /> : forDeployers)}
       {tab === 'containment' && <Containment stack={name} />}
       {!OTHER_TABS.includes(tab) && !deploys && <Loaded live={live}>{showHome}</Loaded>}
     </Page>

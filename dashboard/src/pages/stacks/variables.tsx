@@ -114,6 +114,13 @@ async function proposeApplication(stack: string): Promise<Proposal> {
   return (await import('./draft.ts')).proposeSettings(stack, Settings)
 }
 
+/** Otherwise a password would get an invisible line break. */
+function submitOnEnter(event: KeyboardEvent): void {
+  if (event.key !== 'Enter' || event.shiftKey || event.isComposing) return
+  event.preventDefault()
+  ;(event.currentTarget as HTMLTextAreaElement).form?.requestSubmit()
+}
+
 /** A variable keeps its value until the user types another one. */
 export function SetDialog({ stack, variables }: DialogProps) {
   const [target] = useParam('target')
@@ -136,13 +143,14 @@ export function SetDialog({ stack, variables }: DialogProps) {
       <ui.Field label="Name" hint="Write db.env:NAME if only the services with that env file should get it.">
         <input required spellcheck={false} value={name} onInput={(event) => setName(event.currentTarget.value)} />
       </ui.Field>
-      <ui.Field label="Value">
+      <ui.Field label="Value" hint="Shift+Enter starts a new line.">
         <textarea
           class="mono"
           rows={2}
           spellcheck={false}
           value={value}
           onInput={(event) => setTyped(event.currentTarget.value)}
+          onKeyDown={submitOnEnter}
         />
       </ui.Field>
     </ui.ActionDialog>
