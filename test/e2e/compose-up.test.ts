@@ -234,15 +234,15 @@ test('an outdated checkout is asked before it undoes the changes of a release th
 test('after a failed first release, a volume gets a device only when it has no files', async () => {
   const write = (command: readonly string[], data: object): void => {
     const app = { ...QUICK, environment: {}, image: 'base:1', command, restart: 'no', volumes: ['data:/data'] }
-    users.write('notes/compose.yaml', JSON.stringify({ services: { app }, volumes: { data } }))
+    users.write('diary/compose.yaml', JSON.stringify({ services: { app }, volumes: { data } }))
   }
-  const inNotes = (script: string): Promise<string> => run(`cd notes; ${script}`)
-  await run('mkdir notes')
+  const inDiary = (script: string): Promise<string> => run(`cd diary; ${script}`)
+  await run('mkdir diary')
   write(['sh', '-c', 'echo early >/data/file; exit 1'], {})
-  await assert.rejects(inNotes('essaim compose up -d'), /exit/)
+  await assert.rejects(inDiary('essaim compose up -d'), /exit/)
   write(QUICK.command, { driver_opts: { type: 'none', o: 'bind,ro', device: '/usr/share' } })
-  await assert.rejects(inNotes('essaim compose up -d'), /notes_data may have files.*volume rm --force notes_data/)
-  await inNotes('essaim compose down; essaim volume rm --force notes_data; essaim compose up -d')
-  await inNotes('essaim compose exec app ls /data/dpkg </dev/null')
+  await assert.rejects(inDiary('essaim compose up -d'), /diary_data may have files.*volume rm --force diary_data/)
+  await inDiary('essaim compose down; essaim volume rm --force diary_data; essaim compose up -d')
+  await inDiary('essaim compose exec app ls /data/dpkg </dev/null')
   await eventually('the old volume to be forgotten', async () => !(await run('essaim volume ls')).includes('missing'))
 })
