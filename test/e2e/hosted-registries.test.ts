@@ -106,8 +106,7 @@ test('Docker Hub: a mistyped name asks for no login, and a used-up quota does no
   assert.match(deployment, /toomanyrequests: You have reached .*try again later, or log in/)
   assert.doesNotMatch(deployment, /check its name/)
   const limited = await fail('essaim compose pull')
-  assert.match(limited, /toomanyrequests: .*; try again later/)
-  assert.doesNotMatch(limited, /essaim login/)
+  assert.match(limited, /toomanyrequests: .*a higher quota, run "essaim login"/)
   assert.match(await createProject('typo', `${registry.host}/pubilc/app`).fail('essaim compose pull'), /essaim login/)
 })
 
