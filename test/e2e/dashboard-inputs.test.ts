@@ -244,7 +244,9 @@ test('after a failed release, the page says which one still serves', async () =>
 
 test('after a failed first release, a variable repairs it without undoing anything', async () => {
   const app = '{ <<: *idle, image: "app:1", restart: always, entrypoint: [sh, -c, "[ $$DB = up ] && exec sleep 100000"]'
-  users.write('first.yaml', `${IDLE}services:\n  app: ${app}, environment: { DB: "\${DB:-down}" } }\n`)
+  // On a busy machine, a shorter watch could end before the node has seen the crash.
+  const watch = 'deploy: { update_config: { monitor: 5s }, placement: { constraints: [node.hostname == m1] } }'
+  users.write('first.yaml', `${IDLE}services:\n  app: ${app}, ${watch}, environment: { DB: "\${DB:-down}" } }\n`)
   assert.notEqual((await users.try('local', 'essaim compose -p first -f first.yaml up -d')).status, 0)
   await visit('stacks/first?tab=releases')
   await see(page, 'These services have kept its version: first_app.')

@@ -223,7 +223,7 @@ test('subscriptions: a backup of the state without the history is incomplete, an
   await restartAfter('rm timeline; mv timeline.aside timeline')
   await shell(m1, 'essaim backup now')
   await waitForMessage('backup', 'resolved', 'blog')
-  assert.deepEqual(listAlerts('pager'), [])
+  await waitForMessage('backup', 'resolved', 'pager')
 })
 
 test('subscriptions: staging wakes nobody, and a lost node wakes the stack whose task has left it', async () => {
