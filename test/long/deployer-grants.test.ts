@@ -6,11 +6,11 @@ import { after, before, test } from 'node:test'
 import { PRODUCT, TestCluster } from '../kit/cluster.ts'
 import { TestUsers } from '../kit/users.ts'
 
-const GUIDE = readFileSync(join(PRODUCT, 'docs/guides/users.md'), 'utf8')
-
 /** Returns the guide's fenced block that starts with these words. */
-const findExample = (start: string): string =>
-  GUIDE.split(/\n```\w*\n/).find((block) => block.startsWith(start)) ?? assert.fail(`the guide lacks "${start}"`)
+function findExample(start: string, page = 'docs/guides/users.md'): string {
+  const blocks = readFileSync(join(PRODUCT, page), 'utf8').split(/\n```\w*\n/)
+  return blocks.find((block) => block.startsWith(start)) ?? assert.fail(`${page} lacks "${start}"`)
+}
 
 let cluster: TestCluster
 let users: TestUsers
@@ -56,7 +56,7 @@ after(async () => {
 })
 
 test('with the narrow grants, a deployer reads the volume, but neither writes to it nor opens the port', async () => {
-  await users.run('local', findExample('essaim stack grant blog'))
+  await users.run('local', findExample('essaim stack grant blog', 'docs/guides/upgrade.md'))
   writeStack('blog', '/blog', { volumes: ['pages:/pages:ro'], ports: ['127.0.0.1:9000:80'], environment: { V: '2' } })
   await users.run('ana', deploy('blog'))
   assert.equal(await users.run('ana', 'docker exec blog_app.1 cat /pages/index.html'), 'welcome')
