@@ -1,6 +1,6 @@
 /**
  * Keeps the files of a database that Docker's client has started without a named volume. They get slot volumes, which
- * are removed with the service. See "Databases without a named volume" in docs/design/volumes.md. Pure.
+ * are removed with the service. See "Slot volumes" in docs/design/volumes.md. Pure.
  */
 import {
   MountType,

@@ -1,6 +1,6 @@
 /**
  * Records the variables of a deployment, and asks about them. See docs/design/variables.md for the terms that this
- * directory uses, and for the purpose of each file.
+ * directory uses.
  */
 import type { DesiredStack } from '../../../../../../proto/gen/releases.ts'
 import {
