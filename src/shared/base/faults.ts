@@ -7,7 +7,7 @@
 import { AssertionError } from 'node:assert'
 import { channel } from 'node:diagnostics_channel'
 import type { Clock } from './clock.ts'
-import { EssaimError, isSystemError, messageOf } from './errors.ts'
+import { EssaimError, isSystemError, messageOf, systemErrorCode } from './errors.ts'
 import type { Logger } from './logger.ts'
 
 /** The object whose work has failed. `essaim status` looks up its name. */
@@ -58,6 +58,8 @@ export function findBug(error: unknown): Error | undefined {
   if (error instanceof AssertionError) return error
   const isOfLanguage = error instanceof TypeError || error instanceof RangeError || error instanceof ReferenceError
   if (!isOfLanguage) return findBug(error.cause)
+  // Node.js refuses a null byte in a path or an argument in this way, and any client can send one.
+  if (systemErrorCode(error) === 'ERR_INVALID_ARG_VALUE') return undefined
   // `fetch` reports a failed request as a TypeError with a cause.
   return error.cause === undefined && !isSystemError(error) ? error : undefined
 }

@@ -2,6 +2,7 @@ import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { readlink } from 'node:fs/promises'
 import { test } from 'node:test'
 import { Bulkhead } from '../../../../src/shared/base/bulkhead.ts'
 import { internalError, invalidArgument, unavailable } from '../../../../src/shared/base/errors.ts'
@@ -126,4 +127,10 @@ test('a fault that no test expects fails its process', () => {
   const { status, stderr } = spawnSync(process.execPath, args, { cwd: root, encoding: 'utf8' })
   assert.equal(status, 1)
   assert.match(stderr, /a fault was recorded in the reaper/)
+})
+
+test("a null byte in a client's path is no bug", async () => {
+  const cause: unknown = await readlink('a\0b').catch((error: unknown) => error)
+  assert.ok(cause instanceof TypeError)
+  assert.equal(isBug(new Error('cannot start', { cause })), false)
 })
