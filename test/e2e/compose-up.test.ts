@@ -233,7 +233,8 @@ test('an outdated checkout is asked before it undoes the changes of a release th
 
 test('after a failed first release, a volume gets a device only when it has no files', async () => {
   const write = (command: readonly string[], data: object): void => {
-    const app = { ...QUICK, environment: {}, image: 'base:1', command, restart: 'no', volumes: ['data:/data'] }
+    // It has the default watch, because a shorter one could end before the command does.
+    const app = { image: 'base:1', command, restart: 'no', stop_grace_period: '1ms', volumes: ['data:/data'] }
     users.write('diary/compose.yaml', JSON.stringify({ services: { app }, volumes: { data } }))
   }
   const inDiary = (script: string): Promise<string> => run(`cd diary; ${script}`)
