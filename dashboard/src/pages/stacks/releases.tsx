@@ -288,7 +288,7 @@ function RollbackDialog({ stack, service, target }: DialogProps & { readonly tar
       {withData && <VolumeChoices names={[...new Set(own.map(({ Name }) => Name))]} kept={kept} onChange={setKept} />}
       <label class="row deploy-prune">
         <input type="checkbox" checked={withVariables} onChange={() => setWithVariables(!withVariables)} />
-        Take the stack's variables back too
+        Take the stack's variables back too (--old-variables)
       </label>
     </>
   )
