@@ -2,7 +2,7 @@
 openapi: 3.1.0
 info:
   title: Essaim
-  version: 0.7.0
+  version: 0.8.0
   description: >
     The routes that Essaim adds to the Docker Engine API. Call them on a manager:
 

@@ -6,7 +6,7 @@ import { ROOT, eventually } from '../kit/cluster.ts'
 import { CHECKOUT, DebianMachines, type DebianMachine } from '../kit/debian-machine.ts'
 import { commandsOf } from '../kit/page.ts'
 
-const PACKAGE = 'essaim_0.7.0_amd64.deb'
+const PACKAGE = 'essaim_0.8.0_amd64.deb'
 
 test('the installation guide takes five empty machines to a rolling update', async () => {
   await using all = await DebianMachines.start('e2page', '192.0.2', 5)
