@@ -4,7 +4,7 @@ import { after, before, test } from 'node:test'
 import { loadImages } from '../apps/images.ts'
 import { eventually, TestCluster, type TestHost } from '../kit/cluster.ts'
 import { statusSays } from '../kit/monitoring.ts'
-import { protectedVolume, replicated } from '../kit/replicated.ts'
+import { protectedVolume, replicated, untilReplicated } from '../kit/replicated.ts'
 import { essaim, runningTask, volumesNamed } from '../kit/volumes.ts'
 
 const NAMES = ['first', 'second']
@@ -37,10 +37,13 @@ test("the old node's data returns under another name, and the status names it", 
   await create('node.role==worker', ...mounts)
   await run('redis-cli set order old | grep OK; echo old >/files/note; sync')
   for (const name of NAMES) await protectedVolume(m1, name)
+  // A replica may take over while it is still empty, and the guard of databases would not start Redis on it.
+  await Promise.all(NAMES.map((name) => untilReplicated(m1, name)))
   const { host: old } = await runningTask(cluster, m1, 'db')
   const successor = cluster.host(old.name === 'w1' ? 'w2' : 'w1')
   await old.host.kill()
   await eventually('the failover', async () => (await runningTask(cluster, m1, 'db')).host === successor)
+  assert.equal(await run('redis-cli get order | grep old; cat /files/note'), 'old\nold')
 
   await m1.docker('service', 'rm', 'db')
   await eventually('the removal on the new owner', () => successor.docker('volume', 'rm', 'first'))
