@@ -88,7 +88,10 @@ type NamedVolume = NodeName & Pick<Volume, 'name' | 'namedFor'>
  * changes, so a template is also expanded for the node in `namedFor`.
  */
 export function isVolumeOf(source: string, user: VolumeUser, volume: NamedVolume): boolean {
-  return [volume, volume.namedFor ?? volume].some((node) => expandFor(source, user, node) === volume.name)
+  // Callers compare many mounts with many volumes. The text before the first action spares most of the expansions.
+  const [start = ''] = source.split('{{', 1)
+  if (!volume.name.startsWith(start.trimEnd())) return false
+  return [volume, volume.namedFor].some((node) => node !== undefined && expandFor(source, user, node) === volume.name)
 }
 
 /** Returns true if the task would mount this volume when it runs on the volume's node. */
@@ -101,11 +104,15 @@ export function mountsVolume(user: VolumeUser, volume: NamedVolume): boolean {
  * even if the template now expands to a different name.
  */
 export function findNameOn(view: ReadView, user: VolumeUser, source: string, node: Node): string {
-  const name = expandFor(source, user, nameOfNode(node))
+  const here = nameOfNode(node)
+  const name = expandFor(source, user, here)
   if (!source.includes('{{')) return name
+  const isNamedForHere = ({ hostname, namedFor }: Volume): boolean =>
+    namedFor === undefined && hostname === here.hostname
   const known = view
     .byName('volume', volumeKeys.node(node.id))
-    .filter((volume) => volume.nodeId === node.id && isVolumeOf(source, user, volume))
+    .filter((volume) => volume.nodeId === node.id)
+    .filter((volume) => (isNamedForHere(volume) ? volume.name === name : isVolumeOf(source, user, volume)))
   // The slot may have several matches. All tasks of a global service have the same slot number, so a volume that was
   // restored from another node carries the same claim.
   const own = known.filter((volume) => slotsClaiming(volume, serviceNameOf(user)).includes(user.slot))

@@ -59,11 +59,11 @@ export function findDueDriver(view: ReadView, volume: Volume): Driver | undefine
 
 /** Returns the driver to convert the volume to now, because a new task waits for that; otherwise undefined. */
 export function findAwaitedDriver(view: ReadView, volume: Volume): Driver | undefined {
-  const driver = isSettled(volume) ? findDueDriver(view, volume) : undefined
-  const user = driver && findSlot(view, volume)
+  const user = isSettled(volume) ? findSlot(view, volume) : undefined
   if (user === undefined) return undefined
+  // Tasks rarely wait, and choosing the driver reads all volumes of the node.
   const tasks = [...view.tasks({ serviceId: user.serviceId, slot: user.slot })]
-  return tasks.some((task) => isAlive(task) && awaitsConversion(task)) ? driver : undefined
+  return tasks.some((task) => isAlive(task) && awaitsConversion(task)) ? findDueDriver(view, volume) : undefined
 }
 
 /** Returns the slot volumes that get the same driver and options when a user changes those of `volume`. */
