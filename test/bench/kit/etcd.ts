@@ -10,6 +10,8 @@ import { cpuSecondsOf, freePort } from './managers.ts'
 
 const MEMBERS = 3
 const START_LIMIT_MS = 60_000
+/** Node.js refuses an IP address as the server's name in TLS, and grpc-js would send one. */
+const SERVER_NAME = 'etcd.test'
 const STRING = 2
 const VARINT = 0
 
@@ -82,7 +84,8 @@ export class Etcd implements AsyncDisposable {
 
   #channel(address: string): Client {
     const read = (file: string): Buffer => readFileSync(join(this.#directory, file))
-    return new Client(address, credentials.createSsl(read('ca.pem'), read('node.key'), read('node.pem')))
+    const mutualTls = credentials.createSsl(read('ca.pem'), read('node.key'), read('node.pem'))
+    return new Client(address, mutualTls, { 'grpc.ssl_target_name_override': SERVER_NAME })
   }
 
   cpuSeconds(): number {
@@ -161,6 +164,7 @@ function makeCertificates(directory: string): void {
   const key = '-newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes'
   openssl(`req -x509 ${key} -keyout ca.key -out ca.pem -subj /CN=bench -days 2`)
   openssl(`req ${key} -keyout node.key -out node.csr -subj /CN=node`)
-  writeFileSync(join(directory, 'extensions'), 'subjectAltName=IP:127.0.0.1\nextendedKeyUsage=serverAuth,clientAuth\n')
+  const extensions = `subjectAltName=IP:127.0.0.1,DNS:${SERVER_NAME}\nextendedKeyUsage=serverAuth,clientAuth\n`
+  writeFileSync(join(directory, 'extensions'), extensions)
   openssl('x509 -req -in node.csr -CA ca.pem -CAkey ca.key -CAcreateserial -out node.pem -days 2 -extfile extensions')
 }
