@@ -6,6 +6,8 @@ import type { Cli } from '../command.ts'
 
 /** Longer than the daemon's own limit. systemd accepts the connection even for a daemon that never starts. */
 const TIMEOUT_MS = 90_000
+/** Longer than the daemon's limit for the jobs of programs. */
+const PROGRAMS_TIMEOUT_MS = 11 * 60_000
 const INFO_TIMEOUT_MS = 5_000
 const READ_LOGS = 'see "journalctl -u essaimd" and "dmesg"'
 const ABOUT = { name: 'test container', purpose: 'unpacking an image, and running it with a network' }
@@ -44,7 +46,7 @@ export async function checkContainers(cli: Cli): Promise<readonly Finding[]> {
 }
 
 async function checkPrograms(cli: Cli): Promise<readonly Finding[]> {
-  const signal = AbortSignal.any([cli.signal, AbortSignal.timeout(TIMEOUT_MS)])
+  const signal = AbortSignal.any([cli.signal, AbortSignal.timeout(PROGRAMS_TIMEOUT_MS)])
   try {
     return (await cli.client().call('POST /system/probe/programs', { signal })).map(({ Name, Error }) =>
       Error === undefined

@@ -37,8 +37,11 @@ interface Scene extends JobNeeds {
   readonly signal: AbortSignal
 }
 
-/** All jobs take a few seconds. One that hangs counts as failed. */
-const TIMEOUT_MS = 80_000
+/**
+ * All jobs take a few seconds, but minutes in a busy virtual machine without KVM. One that hangs counts as failed, and
+ * that stops an installation.
+ */
+const TIMEOUT_MINUTES = 10
 const CONTENT = 'essaim'
 /** It is in a subdirectory, because programs reach such files with other system calls. */
 const FILE = 'directory/file'
@@ -69,11 +72,16 @@ export async function runProgramJobs(needs: JobNeeds): Promise<ProgramJob[]> {
   const source = await createDirectory()
   await mkdir(join(source, FILE, '..'))
   await writeFile(join(source, FILE), CONTENT)
-  const scene = { ...needs, source, createDirectory, signal: AbortSignal.timeout(TIMEOUT_MS) }
+  const limit = new AbortController()
+  const timer = needs.clock.after(TIMEOUT_MINUTES * 60_000, () => limit.abort())
+  directories.defer(() => timer.clear())
+  const scene = { ...needs, source, createDirectory, signal: limit.signal }
+  const explain = (error: unknown): string =>
+    limit.signal.aborted ? `has not ended within ${TIMEOUT_MINUTES} minutes` : messageOf(error)
   const results = (Object.keys(JOBS) as ProgramJob['Name'][]).map((Name) =>
     JOBS[Name](scene).then(
       () => [{ Name }],
-      (error: unknown) => (isMissing(error) ? [] : [{ Name, Error: messageOf(error) }]),
+      (error: unknown) => (isMissing(error) ? [] : [{ Name, Error: explain(error) }]),
     ),
   )
   return (await Promise.all(results)).flat()
