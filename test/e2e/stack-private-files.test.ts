@@ -4,6 +4,7 @@ import assert from 'node:assert/strict'
 import { after, before, test } from 'node:test'
 import { eventually } from '../kit/cluster.ts'
 import { GitScene, type CommitFiles } from '../kit/git.ts'
+import { buildPrevious } from '../kit/previous-build.ts'
 
 const PRIVATE = 'stays-on-the-laptop'
 const POINTER = `version https://git-lfs.github.com/spec/v1\noid sha256:${'0'.repeat(64)}\nsize 9\n`
@@ -71,6 +72,18 @@ test('a read-only mount gets an ignored .env only by choice, which the cluster r
   await run('essaim compose up -d --untracked .=ship; echo newer >page.html; git add page.html')
   await run('essaim compose up -d --confirm local-files=.')
   assert.deepEqual(await listPublished('mounted.test'), ['/.env'])
+})
+
+test('neither a rollback nor the client of 0.7.0 publishes .env again without a question', async () => {
+  const run = await checkOut('earlier', MOUNT)
+  const oldUp = `${buildPrevious()}/bin/essaim compose up -d`
+  await run(`echo notes >untracked.txt; ${oldUp}`)
+  assert.deepEqual(await listPublished('earlier.test'), ['/.env', '/token.txt'])
+  await run('essaim compose up -d --untracked .=skip --confirm local-files=.')
+
+  for (const command of ['essaim stack rollback earlier', oldUp])
+    assert.match(await run(`! ${command}`), /would get env files that are not in git.*: \.env\./, command)
+  assert.deepEqual(await listPublished('earlier.test'), [])
 })
 
 test("a writable mount gets no secret's file, even with all other untracked files", async () => {

@@ -5,7 +5,7 @@ import { IgnoreRules, ignorePatterns } from '../../shared/api-types/dockerignore
 import { formatNames } from '../../shared/api-types/stack-variables.ts'
 import { invalidArgument } from '../../shared/base/errors.ts'
 import { basename } from '../../shared/compose/files.ts'
-import { isDependency, isEnvFile } from '../../shared/compose/private-files.ts'
+import { isDependency, isEnvFile } from '../../shared/compose/env-file-names.ts'
 import type { Upload } from '../../shared/compose/release.ts'
 import type { Visitor } from '../../stacks/file-trees/local.ts'
 import { isInGit } from './checkout.ts'

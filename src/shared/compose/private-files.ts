@@ -3,15 +3,12 @@
  * publish all of it. See docs/design/builds.md#private-files.
  */
 import type { Conversion } from './conversion.ts'
+import { isDependency, isEnvFile } from './env-file-names.ts'
 import { resolveFilePath } from './files.ts'
 import type { ComposeFile } from './load.ts'
 import { tree } from './values.ts'
 import { listEnvPaths } from './variables/env-files.ts'
 
-/** `.env`, `.env.production`, `.envrc` and `db.env`. */
-const ENV_FILE = /(?:\/\.env(?:rc|~|[._-][^/]*)|\.env)$/
-const ENV_TEMPLATE = /[._/-](?:example|sample|template|dist)(?:\.env)?$/
-const DEPENDENCIES = /(?:^|\/)(?:node_modules|vendor|\.?venv)(?:\/|$)/
 /** The configuration, the reflog and `FETCH_HEAD` have the URLs of remotes, which may contain a token. */
 const IN_GIT_DIRECTORY =
   /\/\.git\/(?:modules\/.+\/|worktrees\/[^/]+\/)?(?:config[^/]*|\.?credentials|FETCH_HEAD|hooks|logs)(?:\/|$)/
@@ -28,16 +25,6 @@ export function listSecretFiles({ project, directory, origins }: ComposeFile): r
 /** @param path absolute */
 export const holdsGitCredentials = (path: string): boolean =>
   path.endsWith('/.git-credentials') || IN_GIT_DIRECTORY.test(path)
-
-/**
- * @param path absolute
- * @param known the env files that the project reads, which may have any name
- */
-export const isEnvFile = (path: string, known: readonly string[]): boolean =>
-  known.includes(path) || (ENV_FILE.test(path) && !ENV_TEMPLATE.test(path))
-
-/** Returns true for a relative path in installed packages, whose files are not the user's. */
-export const isDependency = (path: string): boolean => DEPENDENCIES.test(path)
 
 /** Returns absolute paths. It follows no link to a directory. */
 export function listUntrackedEnvFiles({ file, isTracked }: Conversion, top: string): readonly string[] {

@@ -4,13 +4,11 @@ import { formatNames } from '../api-types/stack-variables.ts'
 import type { Upload } from './build-contexts.ts'
 import type { Conversion, UntrackedFiles } from './conversion.ts'
 import { formatQuestion } from './directory-seeds.ts'
+import { ENV_CHOICES_LABEL } from './env-file-names.ts'
 import { relative } from './files.ts'
 import { listSecretFiles, listUntrackedEnvFiles } from './private-files.ts'
 import { cleanTarget, isBelow, type ProjectMount } from './project-mounts.ts'
 import { listContainers } from './schema.ts'
-
-/** On a service: what the user has chosen for the env files of its read-only directories, as in `.=skip,./api=ship`. */
-export const ENV_CHOICES_LABEL = 'essaim.untracked'
 
 const CHOICES = ['skip', 'ship'] as const
 const EFFECTS = { skip: 'leave them out', ship: 'send them with every release' }

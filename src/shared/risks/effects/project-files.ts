@@ -88,6 +88,15 @@ export const PROJECT_FILE_EFFECTS = {
       `track, such as ${files}. Get them from the checkout that has deployed them`,
   }),
 
+  'published-env-files': defineEffect<{ directory: string; files: string }>({
+    risk: 'exposure',
+    when: 'a read-only directory gets env files that nobody has chosen to send, as from a release of an earlier version',
+    id: ({ directory }) => `published-env-files:${directory}`,
+    describe: ({ directory, files }) =>
+      `${directory} would get env files that are not in git, and a web server would publish them: ${files}. ` +
+      'An earlier version of the essaim command has sent them. To leave them out, deploy that code with the current one',
+  }),
+
   'kept-files': defineEffect<{ directory: string; files: string }>({
     risk: 'not-applied',
     describe: ({ directory, files }) =>

@@ -9,6 +9,7 @@ import type { ReleaseInputs, ShippedListing } from '../../../../shared/api-types
 import { hasSameContent, type FileList } from '../../../../shared/api-types/seeds.ts'
 import { formatNames } from '../../../../shared/api-types/stack-variables.ts'
 import { toSafeText } from '../../../../shared/base/safe-text.ts'
+import { ENV_CHOICES_LABEL, isDependency, isEnvFile } from '../../../../shared/compose/env-file-names.ts'
 import { isShippedPlaceholder, toShippedPlaceholder } from '../../../../shared/releases/built-images.ts'
 import { isPreview } from '../../../facts/previews.ts'
 import { containerOf } from '../../../facts/service-state.ts'
@@ -25,6 +26,8 @@ interface MountedFiles {
   readonly name: string | undefined
   /** Undefined for an image of version 0.4.0, and for a volume. */
   readonly listing: ShippedListing | undefined
+  /** Whether the user has chosen what happens to the env files in the service's directories. */
+  readonly hasEnvChoice: boolean
 }
 
 interface Replacement {
@@ -44,7 +47,10 @@ const toImageName = ({ source }: Mount): string => source.replace(/[:@].*/, '')
 const isShipped = (mount: Mount): boolean => mount.type === MountType.IMAGE && isShippedPlaceholder(toImageName(mount))
 const toKey = (name: string, target: string): string => `${name} ${target}`
 
-/** Names the files that the release changes in read-only mounts, and asks before production loses an untracked one. */
+/**
+ * Names the files that the release changes in read-only mounts. Asks before production loses an untracked one, or gets
+ * an env file that nobody has chosen to send.
+ */
 export function planReadOnlyFiles(draft: Draft, desired: DesiredStack, planned: PlannedServices): void {
   const replacements = listReplacements(draft, desired, planned)
   for (const replacement of replacements) nameFiles(draft, replacement)
@@ -57,6 +63,8 @@ export function planReadOnlyFiles(draft: Draft, desired: DesiredStack, planned: 
   for (const replacement of distinct.values()) {
     const { before, after } = replacement
     const path = toShown(after.name ?? before.name ?? '')
+    const envFiles = formatPaths(listUnchosenEnvFiles(replacement))
+    if (envFiles !== '') draft.report({ kind: 'published-env-files', directory: path, files: envFiles })
     if (losesAllUntracked(replacement)) {
       const files = formatPaths([...toFileList(before.listing?.Untracked).keys()])
       draft.report({ kind: 'lost-read-only-files', directory: path, files })
@@ -111,9 +119,11 @@ function parseListings(stack: string, inputsJson: string): Listings {
 /** Includes the volumes of directories, because a read-only directory may become writable. */
 function listMounted(spec: ServiceSpec | undefined, listings: Listings): readonly MountedFiles[] {
   const mounts = containerOf(spec)?.mounts.filter((mount) => isShipped(mount) || mount.volume?.seed !== undefined) ?? []
+  const hasEnvChoice = spec?.annotations?.labels[ENV_CHOICES_LABEL] !== undefined
   return mounts.map((mount) => {
     const listing = listings.get(toKey(toImageName(mount), mount.target))
-    return { service: nameOf({ spec }), mount, name: listing?.Name ?? mount.volume?.seed?.directory, listing }
+    const name = listing?.Name ?? mount.volume?.seed?.directory
+    return { service: nameOf({ spec }), mount, name, listing, hasEnvChoice }
   })
 }
 
@@ -123,6 +133,14 @@ const listAll = ({ Untracked, Tracked }: ShippedListing): FileList => toFileList
 
 const isSingleFile = ({ mount }: MountedFiles): boolean => Boolean(mount.imageSubpath)
 const isTrackedFile = (files: MountedFiles): boolean => isSingleFile(files) && files.listing?.Untracked.length === 0
+
+/** Before 0.8.0, clients sent env files without asking. A rollback to such a release must not publish them again. */
+function listUnchosenEnvFiles({ before, after }: Replacement): readonly string[] {
+  if (after.hasEnvChoice || isSingleFile(after) || before.listing === undefined) return []
+  const running = listAll(before.listing)
+  const untracked = [...toFileList(after.listing?.Untracked).keys()]
+  return untracked.filter((path) => !running.has(path) && isEnvFile(`/${path}`, []) && !isDependency(path))
+}
 
 /** This is what a fresh clone does, or a CI job that has skipped its build. So no standing consent covers it. */
 function losesAllUntracked({ before, after }: Replacement): boolean {
