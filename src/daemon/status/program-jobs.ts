@@ -41,7 +41,7 @@ interface Scene extends JobNeeds {
  * All jobs take a few seconds, but minutes in a busy virtual machine without KVM. One that hangs counts as failed, and
  * that stops an installation.
  */
-const TIMEOUT_MINUTES = 10
+const TIMEOUT_MS = 10 * 60_000
 const CONTENT = 'essaim'
 /** It is in a subdirectory, because programs reach such files with other system calls. */
 const FILE = 'directory/file'
@@ -73,11 +73,11 @@ export async function runProgramJobs(needs: JobNeeds): Promise<ProgramJob[]> {
   await mkdir(join(source, FILE, '..'))
   await writeFile(join(source, FILE), CONTENT)
   const limit = new AbortController()
-  const timer = needs.clock.after(TIMEOUT_MINUTES * 60_000, () => limit.abort())
+  const timer = needs.clock.after(TIMEOUT_MS, () => limit.abort())
   directories.defer(() => timer.clear())
   const scene = { ...needs, source, createDirectory, signal: limit.signal }
   const explain = (error: unknown): string =>
-    limit.signal.aborted ? `has not ended within ${TIMEOUT_MINUTES} minutes` : messageOf(error)
+    limit.signal.aborted ? `has not ended within ${TIMEOUT_MS / 60_000} minutes` : messageOf(error)
   const results = (Object.keys(JOBS) as ProgramJob['Name'][]).map((Name) =>
     JOBS[Name](scene).then(
       () => [{ Name }],
